@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hub_core::control::State;
 use hub_core::error::chain;
-use hub_core::id::NodeId;
+use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::{Check, CheckStatus, DeliveryQueue};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_storage::rabbitmq::admin::Admin;
@@ -43,17 +43,30 @@ pub(super) async fn open(
         Ok(()) => {}
     }
     let services = state.clone();
+    let modes = state.clone();
     let ports = Ports {
         node,
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         metrics: context.registry.clone(),
-        services: Arc::new(move || services.borrow().services.keys().cloned().collect()),
+        services: Arc::new(move || pushed_services(&services.borrow())),
+        is_bypassed: Arc::new(move |target| {
+            modes.borrow().services.get(target).is_some_and(|service| !service.is_pushed())
+        }),
     };
     options.build(ports).map(Some).map_err(|error| match error {
         BuildError::Broker(error) => coded_error(error),
         BuildError::Metrics(error) => metrics_error(error),
     })
+}
+
+fn pushed_services(state: &State) -> Vec<ServiceName> {
+    state
+        .services
+        .values()
+        .filter(|service| service.is_pushed())
+        .map(|service| service.name.clone())
+        .collect()
 }
 
 /// Checks that the user has the rights, and that the queues of all known services can be declared. Each call has its own
@@ -64,7 +77,7 @@ async fn check_broker(
     options: Options,
     state: &watch::Receiver<State>,
 ) -> Result<(), Error> {
-    let services: Vec<_> = state.borrow().services.keys().cloned().collect();
+    let services = pushed_services(&state.borrow());
     let mut admin = Admin::connect(options).await?;
     admin.check_permissions(context.ids.request_id()).await?;
     for service in &services {

@@ -37,6 +37,10 @@ pub(crate) struct DeliveryState {
     pub(crate) retry_count: u32,
     pub(crate) may_have_arrived: bool,
     pub(crate) error: Option<Arc<str>>,
+    /// Its place among the messages of its ordering key.
+    pub(crate) place: Option<i64>,
+    /// When it would be due, while it is behind the head of that key.
+    pub(crate) own_due: Option<Timestamp>,
 }
 
 /// Consecutive messages, and their attempts.

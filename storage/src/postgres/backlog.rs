@@ -44,11 +44,11 @@ macro_rules! sums {
 pub(super) const SUM_ALL: &str = sums!("");
 pub(super) const SUM_ONE: &str = sums!("WHERE b.target = $1");
 
-/// Looks up each priority, so that the index skips the messages that are due.
+/// Looks up each priority, so that the index skips the messages that are due, and those behind the head of an ordering key.
 pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8 AS count, coalesce(sum(x.bytes), 0)::int8 AS bytes \
      FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT count(*), sum(d.bytes) AS bytes FROM deliveries d \
       WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
-      AND d.due > (SELECT hub_now()) AND d.status = 'pending') AS x";
+      AND d.due > (SELECT hub_now()) AND d.due < '9999-01-01' AND d.status = 'pending') AS x";
 
 /// Merges shards that have not been used for a while.
 pub(super) const MERGE_SHARDS: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \

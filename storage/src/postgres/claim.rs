@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::Claim;
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR};
+use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::AGING_INTERVAL;
 use hub_core::port::{Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
@@ -24,10 +24,12 @@ pub(super) const EXPIRE_LEASES: &str = include_str!("sql/expire_leases.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a lease.
 pub(super) const DUE: &str = include_str!("sql/due.sql");
 
-/// The newest due message of a target that has not failed yet.
-pub(super) const UNTRIED: &str = "SELECT d.id FROM deliveries d \
-     WHERE d.target = $1 AND d.owner IS NULL AND d.id > '00000000-0000-0000-0000-000000000000' AND d.due <= hub_now() \
-      AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > hub_now()) ORDER BY d.id DESC LIMIT 1";
+/// The newest due message of a target that has not failed yet. Looks only at the due messages of each priority, because millions
+/// of others may be scheduled for later, or behind the head of an ordering key.
+pub(super) const UNTRIED: &str = "SELECT x.id FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL ( \
+      SELECT d.id FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
+      AND d.due <= hub_now() AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > hub_now()) \
+      ORDER BY d.due DESC, d.id DESC LIMIT 1) AS x ORDER BY x.id DESC LIMIT 1";
 
 /// Maximum number of leases that one search ends.
 const MAX_EXPIRED_PER_SCAN: i64 = 1_000;
@@ -104,7 +106,8 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     let Some(floor) = inner.lease_scanner.begin_scan(now.time) else { return Ok(0) };
     let shard = inner.shards.acquire();
     let query = sqlx::query(EXPIRE_LEASES).bind(floor).bind(MAX_EXPIRED_PER_SCAN).bind(shard.number);
-    let query = query.bind(now.date.as_millis()).bind(clock_offset::cluster_lead(now));
+    let query =
+        query.bind(now.date.as_millis()).bind(clock_offset::cluster_lead(now)).bind(LEASE_EXPIRED_ERROR);
     let rows = inner.work.write("ending leases", deadline, query).await;
     let rows = rows.inspect_err(|_| inner.lease_scanner.reset_interval())?;
     inner.shards.release(shard);
@@ -118,10 +121,12 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     Ok(u64::try_from(expired).unwrap_or(0))
 }
 
-/// Claims due messages, as described by the port.
+/// Claims due messages for this node or for a consumer: at most `max_bytes`, unless the first one is larger.
 pub(super) async fn claim(
     inner: &Inner,
+    owner: NodeId,
     wants: Vec<FreeSlots>,
+    max_bytes: u64,
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
     expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
@@ -139,9 +144,10 @@ pub(super) async fn claim(
         .bind(targets)
         .bind(counts)
         .bind(millis)
-        .bind(inner.ports.node.0.cast_signed())
+        .bind(owner.0.cast_signed())
         .bind(shard.number)
-        .bind(row::millis(AGING_INTERVAL));
+        .bind(row::millis(AGING_INTERVAL))
+        .bind(i64::try_from(max_bytes).unwrap_or(i64::MAX));
     let claimed = grant(inner, deadline, query, &leases).await?;
     inner.shards.release(shard);
     Ok(claimed)
@@ -162,7 +168,7 @@ pub(super) async fn newest_untried(
 pub(super) fn claimed_columns() -> String {
     let message = messages::select_list();
     format!(
-        "{message}, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message"
+        "{message}, c.owner, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message"
     )
 }
 
@@ -178,7 +184,7 @@ pub(super) async fn grant(
         let ordinal: i64 = row::get(row, "ordinal")?;
         let at = usize::try_from(ordinal - 1).unwrap_or(usize::MAX);
         let lease = leases.get(at).copied().unwrap_or_default();
-        read_claimed(inner, row, started.plus(lease))
+        read_claimed(row, started.plus(lease))
     })
     .await
 }
@@ -219,11 +225,11 @@ async fn run_in_transaction(
 
 /// Reads a claimed message. `lease_end` is counted from before the request, so the lease never ends later on this node than in
 /// the database.
-fn read_claimed(inner: &Inner, row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
+fn read_claimed(row: &PgRow, lease_end: Timestamp) -> Result<Claimed, PgError> {
     let message = messages::read(row)?;
     let claim = Claim {
         message: message.id,
-        owner: inner.ports.node,
+        owner: row::node(row, "owner")?,
         term: 0,
         attempt: row::count(row, "attempt")?,
         lease_end,

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use hub_core::delivery::LEASE_EXPIRED_ERROR;
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{Status, Transition};
 use hub_core::port::{CancelOutcome, Clock, DeadLetterOutcome, StoreError};
@@ -14,7 +15,7 @@ use uuid::Uuid;
 use super::clock_offset::ClockOffset;
 use super::error::{PgError, execute_command, with_deadline};
 use super::inner::Inner;
-use super::row;
+use super::{promoter, row};
 
 /// Counts every attempt that the target may have seen, whether or not it answered.
 pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_have_arrived OR EXISTS (SELECT FROM attempts a \
@@ -23,15 +24,18 @@ pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_ha
      FROM deliveries d WHERE d.id = $1 FOR UPDATE";
 pub(super) const LOCK_MESSAGE: &str = "SELECT m.status, m.may_have_arrived OR EXISTS (SELECT FROM attempts a \
       WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')) AS may_have_arrived, m.last_request, \
+     m.ordering_key IS NOT NULL AS has_ordering_key, \
      hub_millis(m.expires_at) AS expires_at, hub_millis(hub_now()) AS now FROM messages m WHERE m.id = $1 FOR UPDATE";
 
-/// Removes a claim whose lease has expired; it is unknown what its node did. `$2` is the [`ClockOffset`].
+/// Removes a claim whose lease has expired; it is unknown what its owner did. `$2` is the [`ClockOffset`], and `$3` the
+/// error of a consumer's lease.
 pub(super) const EXPIRE_LEASE: &str = "WITH noted AS (INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, error_class) \
       SELECT d.id, d.attempt, d.owner, d.claimed_at - $2::int8 * interval '1 millisecond', \
        hub_millis(d.lease_end) - hub_millis(d.claimed_at), 'no_answer', 'lease_expired' FROM deliveries d \
       WHERE d.id = $1 ON CONFLICT (id, number) DO NOTHING) \
-     UPDATE deliveries d SET may_have_arrived = true, \
-      error_message = 'the node that made the attempt did not report how it ended' WHERE d.id = $1";
+     UPDATE deliveries d SET may_have_arrived = true, retry_count = d.retry_count + (d.owner = 0)::int, \
+      error_message = CASE WHEN d.owner = 0 THEN $3 ELSE 'the node that made the attempt did not report how it ended' END \
+     WHERE d.id = $1";
 pub(super) const CANCEL: &str = "WITH gone AS (DELETE FROM deliveries d WHERE d.id = $1 RETURNING d.*), \
      ended AS (UPDATE messages m SET status = $2, processed_at = hub_now(), retry_count = g.retry_count, \
       attempt = g.attempt, may_have_arrived = g.may_have_arrived, error_message = g.error_message, last_request = $3 \
@@ -46,9 +50,9 @@ pub(super) const REPLAY: &str = "WITH again AS (UPDATE messages m SET status = $
       dead_reason = NULL, error_message = NULL, last_request = $3 WHERE m.id = $1 \
       RETURNING m.*, m.expires_at + $5::int8 * interval '1 millisecond' AS expiry), \
      opened AS (INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, attempt, \
-       may_have_arrived, bytes) \
+       may_have_arrived, ordering_key, bytes) \
       SELECT a.id, a.target_service, a.priority, $2, a.created_at, hub_now(), a.expiry, \
-       least(a.expiry, hub_now() + (a.too_old_at - a.created_at)), a.attempt, a.may_have_arrived, \
+       least(a.expiry, hub_now() + (a.too_old_at - a.created_at)), a.attempt, a.may_have_arrived, a.ordering_key, \
        octet_length(a.content::text) + coalesce(octet_length(a.metadata_text), 0) FROM again a RETURNING bytes), \
      alive AS (DELETE FROM endings e WHERE e.id = $1) \
      INSERT INTO backlog AS b (target, slot, depth, bytes, dead_letters, touched_at) \
@@ -91,6 +95,7 @@ struct LockedMessage {
     status: Status,
     may_have_arrived: bool,
     last_request: Option<Uuid>,
+    has_ordering_key: bool,
     expired: bool,
     clock_offset: ClockOffset,
 }
@@ -188,16 +193,21 @@ async fn try_execute(
     let connection = guard.connection();
     let work = async {
         execute_command(connection, during, deadline, "BEGIN").await?;
-        let done = match lock_rows(connection, &*inner.ports.clock, id, deadline).await? {
+        let locked = lock_rows(connection, &*inner.ports.clock, id, deadline).await?;
+        let has_ordering_key = locked.as_ref().is_some_and(|rows| rows.has_ordering_key);
+        let done = match locked {
             Some(rows) => apply(connection, command, rows, (id, request, shard.number), deadline).await?,
             None => CommandOutcome::NotFound,
         };
         execute_command(connection, during, deadline, "COMMIT").await?;
-        Ok(done)
+        Ok((done, has_ordering_key))
     };
     let done = work.await;
-    let done = guard.release_after_transaction(done)?;
+    let (done, has_ordering_key) = guard.release_after_transaction(done)?;
     inner.shards.release(shard);
+    if has_ordering_key {
+        promoter::promote(inner, deadline).await;
+    }
     Ok(done)
 }
 
@@ -229,6 +239,7 @@ async fn lock_rows(
         status: row::status(&message, "status")?,
         may_have_arrived: row::get(&message, "may_have_arrived")?,
         last_request: row::get(&message, "last_request")?,
+        has_ordering_key: row::get(&message, "has_ordering_key")?,
         expired: row::optional_time(&message, "expires_at")?
             .is_some_and(|end| end <= clock_offset.to_cluster_time(database_now)),
         clock_offset,
@@ -298,6 +309,7 @@ async fn cancel_rows(
         let expire = sqlx::query(EXPIRE_LEASE)
             .bind(names.0.0)
             .bind(rows.clock_offset.millis())
+            .bind(LEASE_EXPIRED_ERROR)
             .execute(&mut *connection);
         with_deadline("ending a lease", deadline, expire).await?;
     }

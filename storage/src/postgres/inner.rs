@@ -2,12 +2,15 @@
 
 use std::time::Instant;
 
+use tokio::sync::mpsc::UnboundedSender;
+
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
 use super::claim::LeaseScanner;
 use super::load::LoadTracker;
 use super::options::{Options, Ports};
 use super::pool_handle::PoolHandle;
+use super::promoter;
 use super::setup::default_deadline;
 use super::signals::Signals;
 use super::sweep::{PartitionDropTimer, PruneCursor};
@@ -28,6 +31,7 @@ pub(super) struct Inner {
     pub(super) write_health: WriteHealth,
     pub(super) unpublished: Unpublished,
     pub(super) signals: Signals,
+    pub(super) promotions: UnboundedSender<promoter::Request>,
     pub(super) shards: CounterShards,
     pub(super) loads: LoadTracker,
     pub(super) fair_queues: SharedFairQueue,

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::error::{PgError, execute_command, with_deadline};
 use super::inner::Inner;
 use super::{record, row, text};
-use crate::listing::{IndexScan, PageCandidates, ScanResult, ScanState, plan_scans};
+use crate::listing::{IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, plan_scans};
 
 pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text) + coalesce(octet_length(m.metadata_text), 0) AS bytes \
      FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id])";
@@ -228,4 +228,43 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
     if let Some(before) = filter.created_before {
         query.push(" AND m.created_at < hub_time(").push_bind(before.as_millis()).push(")");
     }
+}
+
+/// The open messages of an ordering key after the place `$3`, or from the head if that is null. The head gets the lowest place,
+/// because a concurrent write may have committed a lower one than its own.
+pub(super) const SELECT_KEY: &str = "SELECT d.id, $5::int8 AS place, d.bytes FROM deliveries d \
+      WHERE d.target = $1 AND d.ordering_key = $2 AND d.own_due IS NULL AND $3::int8 IS NULL \
+     UNION ALL (SELECT d.id, d.place, d.bytes FROM deliveries d \
+      WHERE d.target = $1 AND d.ordering_key = $2 AND d.own_due IS NOT NULL AND d.place > coalesce($3, $5) ORDER BY d.place LIMIT $4) \
+     ORDER BY place";
+
+/// Reads one page of the open messages of an ordering key, head first.
+pub(super) async fn list_key(
+    inner: &Inner,
+    target: &ServiceName,
+    key: &str,
+    after: Option<Cursor>,
+    limit: u32,
+) -> Result<Page, PgError> {
+    let deadline = inner.default_deadline();
+    let query = || {
+        sqlx::query(SELECT_KEY)
+            .bind(target.as_str())
+            .bind(key)
+            .bind(after.map(Cursor::place))
+            .bind(i64::from(limit) + 1)
+            .bind(i64::MIN)
+    };
+    let rows = inner.reads.read("listing the messages of an ordering key", deadline, query).await?;
+    let read = |row| {
+        Ok(KeyEntry {
+            id: row::message_id(row, "id")?,
+            place: row::get(row, "place")?,
+            bytes: row::count(row, "bytes")?,
+        })
+    };
+    let page = KeyPage::new(rows.iter().map(read).collect::<Result<_, PgError>>()?, limit);
+    let mut guard = inner.reads.acquire(deadline).await?;
+    let records = record::get_many(guard.connection(), &*inner.ports.clock, &page.ids(), deadline).await;
+    Ok(page.with_records(guard.release(records)?))
 }

@@ -16,8 +16,10 @@ mod certificates;
 mod claim;
 mod clock_offset;
 mod commands;
+mod consumers;
 mod dead_letter_groups;
 mod dead_letter_retention;
+mod dispatch;
 #[cfg(test)]
 mod encoding_tests;
 mod error;
@@ -33,15 +35,16 @@ mod options;
 mod outbox;
 mod outbox_port;
 mod partition_functions;
-mod placeholder;
 #[cfg(test)]
 mod plan_tests;
 mod pool;
 mod pool_handle;
 mod position;
 mod probe;
+mod promoter;
 mod record;
 mod row;
+mod schema_v0_3;
 mod scratch;
 mod service;
 mod settle;

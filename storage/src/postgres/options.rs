@@ -85,6 +85,7 @@ impl Options {
         let first = i64::try_from(ports.ids.random_below(1 << 40)).unwrap_or(0);
         let first = (first << 22) + i64::try_from(ports.node.0 % 1_021).unwrap_or(0) * 4_096 + 1;
         let pool = Arc::new(Pool::new(options, connections, Arc::clone(&ports.clock)));
+        let (promotions, promotion_requests) = tokio::sync::mpsc::unbounded_channel();
         let inner = Arc::new(Inner {
             work: PoolHandle::new(&pool, connections - reads - 1).with_metrics(ports.metrics.for_use("work")),
             probes: PoolHandle::new(&pool, 1).for_reads(),
@@ -93,6 +94,7 @@ impl Options {
             unpublished: Unpublished::default(),
             queue: WriteQueue::default(),
             signals: Signals::default(),
+            promotions,
             shards: CounterShards::new(first),
             loads: LoadTracker::default(),
             fair_queues: SharedFairQueue::default(),
@@ -102,6 +104,6 @@ impl Options {
             options: self,
             ports,
         });
-        Ok((Service::new(Arc::clone(&inner)), Store::new(inner)))
+        Ok((Service::new(Arc::clone(&inner), promotion_requests), Store::new(inner)))
     }
 }

@@ -26,9 +26,10 @@ pub(super) static CLAIM_BY_ID: LazyLock<String> = LazyLock::new(|| {
 pub(super) const TAKE_PARKED: &str = include_str!("sql/take_parked.sql");
 pub(super) const TAKE_OVERDUE: &str = include_str!("sql/take_overdue.sql");
 pub(super) const PENDING_PUBLISHES: &str = include_str!("sql/pending_publishes.sql");
-pub(super) const TARGETS_WITH_PARKED: &str = "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS (SELECT 1 FROM deliveries d \
-     WHERE d.target = w.target AND d.owner IS NULL AND d.due > '-infinity' \
-     AND d.due <= hub_now() AND d.publish_after IS NULL)";
+pub(super) const TARGETS_WITH_PARKED: &str = "SELECT w.target FROM unnest($1::text[]) AS w(target) WHERE EXISTS ( \
+     SELECT 1 FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT 1 FROM deliveries d \
+      WHERE d.target = w.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
+      AND d.due <= hub_now() AND d.publish_after IS NULL LIMIT 1) AS x)";
 
 /// Reads the columns `id`, `target` and `priority`.
 pub(super) fn read_outgoing(row: &PgRow) -> Result<Outgoing, PgError> {

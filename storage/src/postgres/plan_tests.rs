@@ -3,6 +3,7 @@
 //! Each connection makes its plans once. A plan that scans all waiting rows is fast while there are none, and stops delivery once
 //! there are many.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
@@ -15,14 +16,19 @@ use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
 
 use super::accept::dedup;
 use super::{
-    archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, expedite, held, list, load,
-    outbox, pool, prepare, record, settle, sweep, unpublished,
+    archive, backlog, claim, commands, consumers, dead_letter_groups, dead_letter_retention, expedite, held,
+    list, load, outbox, pool, prepare, promoter, record, settle, sweep, unpublished,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-fn statements() -> [(&'static str, &'static str); 43] {
+fn statements() -> [(&'static str, &'static str); 47] {
+    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None));
     [
+        ("promote", PROMOTE.as_str()),
+        ("ack", consumers::ACK),
+        ("extend", settle::EXTEND),
+        ("list a key", list::SELECT_KEY),
         ("claim", claim::CLAIM.as_str()),
         ("untried", claim::UNTRIED),
         ("expire leases", claim::EXPIRE_LEASES),
@@ -61,7 +67,7 @@ fn statements() -> [(&'static str, &'static str); 43] {
         ("sizes", list::SELECT_SIZES),
         ("loads", load::TARGET_LOADS),
         ("end a hold", held::END_HOLD),
-        ("statuses", held::SELECT_STATUSES),
+        ("summaries", record::SELECT_SUMMARIES),
         ("held", held::SELECT_HELD.as_str()),
         ("expire held", sweep::EXPIRE_HELD),
         ("archived", archive::SELECT),
@@ -230,6 +236,9 @@ async fn each_query_uses_the_index_that_fits_its_filter() {
         (dead_letter_retention::DROP_OLDER.to_owned(), "endings_status"),
         (dead_letter_retention::DROP_UP_TO.to_owned(), "endings_dead"),
         (backlog::SCHEDULED.to_owned(), "deliveries_due"),
+        (claim::UNTRIED.to_owned(), "deliveries_due"),
+        (promoter::statement(None), "deliveries_head"),
+        (promoter::statement(None), "deliveries_behind"),
     ];
     for (filter, index) in lists() {
         let walks = plan_scans(&filter);

@@ -11,7 +11,7 @@ use sqlx::{Executor, PgConnection, Row};
 
 use super::pool::SET_LOCK_TIMEOUT;
 use super::setup::{self, SetupError};
-use super::{certificates, write_blockers};
+use super::{certificates, schema_v0_3, write_blockers};
 
 /// The first query.
 const SERVER_INFO: &str = "SELECT current_setting('server_version') AS server, current_setting('server_version_num')::integer AS number, \
@@ -80,7 +80,8 @@ async fn inspect(connection: &mut PgConnection) -> Result<Report, SetupError> {
         return Err(SetupError::TooOld { found: server });
     }
     setup::check_encoding(connection).await?;
-    let pending_migrations = setup::pending_migrations(connection).await?;
+    let lacks_additions = !schema_v0_3::is_installed(connection).await?;
+    let pending_migrations = setup::pending_migrations(connection).await?.max(lacks_additions.into());
     // Other errors mean that the tables do not exist yet, or that this user may not read them. Its rights show that.
     if let Err(half @ SetupError::UnfinishedCopy) = setup::check_no_unfinished_copy(connection).await {
         return Err(half);

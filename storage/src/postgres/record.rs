@@ -1,12 +1,13 @@
-//! Reads messages for display.
+//! Reads messages for display, and their summaries.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 use std::time::Instant;
 
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{ClaimHolder, Record};
+use hub_core::message::{ClaimHolder, ClaimSummary, Record, Summary};
 use hub_core::port::Clock;
-use hub_core::time::Moment;
+use hub_core::time::{Moment, Timestamp};
 use sqlx::PgConnection;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
@@ -15,7 +16,7 @@ use super::clock_offset::ClockOffset;
 use super::error::{PgError, with_deadline};
 use super::inner::Inner;
 use super::row;
-use super::tables::{attempts, messages};
+use super::tables::{array, attempts, messages};
 
 /// The select list for [`read_record`], from `messages m` and `deliveries d`.
 fn record_columns() -> String {
@@ -23,7 +24,8 @@ fn record_columns() -> String {
         "{}, coalesce(d.status, m.status) AS status, coalesce(d.retry_count, m.retry_count) AS retry_count, \
          hub_millis(m.processed_at) AS processed_at, \
          CASE WHEN d.id IS NULL THEN m.error_message ELSE d.error_message END AS error_message, m.dead_reason, \
-         hub_millis(m.deliver_at) AS deliver_at, CASE WHEN d.owner IS NULL THEN hub_millis(d.due) END AS retry_at, d.owner, \
+         hub_millis(m.deliver_at) AS deliver_at, \
+         CASE WHEN d.owner IS NULL AND d.own_due IS NULL THEN hub_millis(d.due) END AS retry_at, d.owner, \
          CASE WHEN d.owner IS NOT NULL THEN hub_millis(d.lease_end) END AS lease_end, hub_millis(hub_now()) AS now",
         messages::select_list()
     )
@@ -46,6 +48,12 @@ pub(super) static SELECT_MANY: LazyLock<String> = LazyLock::new(|| {
         record_columns()
     )
 });
+
+pub(super) const SELECT_SUMMARIES: &str = "SELECT m.id, m.target_service, hub_millis(m.created_at) AS created_at, m.max_retries, \
+     m.extras, m.ordering_key IS NOT NULL AS has_ordering_key, coalesce(d.status, m.status) AS status, \
+     coalesce(d.attempt, m.attempt) AS attempt, coalesce(d.retry_count, m.retry_count) AS retry_count, d.owner, \
+     hub_millis(hub_now()) - hub_millis(d.claimed_at) AS claim_age \
+     FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id]) LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id])";
 
 /// One message with its attempts.
 pub(super) async fn get_one(
@@ -96,5 +104,42 @@ fn read_record(row: &PgRow, before: Moment, after: Moment) -> Result<Record, PgE
         retry_at: by_database("retry_at")?,
         holder: owner.zip(by_database("lease_end")?).map(holder),
         attempts: Vec::new(),
+    })
+}
+
+/// The summaries of those of `ids` that exist. Deliveries depend on them, so they do not queue behind users' reads.
+pub(super) async fn summaries(
+    inner: &Inner,
+    ids: &[MessageId],
+    deadline: Instant,
+) -> Result<HashMap<MessageId, Summary>, PgError> {
+    if ids.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let query = || sqlx::query(SELECT_SUMMARIES).bind(array(ids, |id| id.0));
+    let rows = inner.work.read("reading the status of messages", deadline, query).await?;
+    let now = inner.ports.clock.now();
+    rows.iter().map(|row| Ok((row::message_id(row, "id")?, read_summary(row, now)?))).collect()
+}
+
+fn read_summary(row: &PgRow, now: Timestamp) -> Result<Summary, PgError> {
+    let claim = match row::get::<Option<i64>>(row, "owner")? {
+        Some(owner) => Some(ClaimSummary {
+            owner: NodeId(owner.cast_unsigned()),
+            claimed_at: now.minus(row::duration(row, "claim_age")?),
+        }),
+        None => None,
+    };
+    let max_retries: Option<i16> = row::get(row, "max_retries")?;
+    Ok(Summary {
+        target: row::service(row, "target_service")?,
+        created_at: row::time(row, "created_at")?,
+        status: row::status(row, "status")?,
+        attempt: row::count(row, "attempt")?,
+        claim,
+        retry_count: row::count(row, "retry_count")?,
+        max_retries: max_retries.and_then(|retries| u8::try_from(retries).ok()),
+        has_ordering_key: row::get(row, "has_ordering_key")?,
+        extras: row::extras(row, "extras")?,
     })
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Priority, Status};
+use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::message::{Extras, Priority, Status};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
 use sqlx::{Decode, Postgres, Row, Type};
@@ -45,6 +45,20 @@ pub(super) fn optional_time(row: &PgRow, column: &str) -> Result<Option<Timestam
 
 pub(super) fn text(row: &PgRow, column: &str) -> Result<Option<Arc<str>>, PgError> {
     Ok(get::<Option<&str>>(row, column)?.map(Arc::from))
+}
+
+pub(super) fn extras(row: &PgRow, column: &str) -> Result<Option<Arc<Extras>>, PgError> {
+    let extras = get::<Option<&str>>(row, column)?.map(Extras::from_json).transpose();
+    extras.map_err(|error| PgError::Corrupt(format!("column {column}: {error}")))
+}
+
+/// Reads milliseconds; a negative number is no time at all.
+pub(super) fn duration(row: &PgRow, column: &str) -> Result<Duration, PgError> {
+    Ok(Duration::from_millis(u64::try_from(get::<i64>(row, column)?).unwrap_or(0)))
+}
+
+pub(super) fn node(row: &PgRow, column: &str) -> Result<NodeId, PgError> {
+    get::<i64>(row, column).map(|id| NodeId(id.cast_unsigned()))
 }
 
 pub(super) fn message_id(row: &PgRow, column: &str) -> Result<MessageId, PgError> {

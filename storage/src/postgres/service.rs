@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use hub_core::id::ServiceName;
 use hub_core::port::StoreError;
 use sqlx::Row as _;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -16,7 +17,7 @@ use super::inner::Inner;
 use super::settle;
 use super::setup::{CAN_CREATE_PARTITIONS, MAKE_UPCOMING_PARTITIONS, PARTITION_DAYS_AHEAD};
 use super::signals::UnusedClaim;
-use super::{unpublished, write_blockers, write_health};
+use super::{promoter, unpublished, write_blockers, write_health};
 
 /// Interval between reads of the backlogs.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,17 +37,21 @@ const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The store's running part.
 pub struct Service {
     inner: Arc<Inner>,
+    promotion_requests: UnboundedReceiver<promoter::Request>,
 }
 
 impl Service {
-    pub(super) const fn new(inner: Arc<Inner>) -> Self {
-        Self { inner }
+    pub(super) const fn new(
+        inner: Arc<Inner>,
+        promotion_requests: UnboundedReceiver<promoter::Request>,
+    ) -> Self {
+        Self { inner, promotion_requests }
     }
 
     /// Runs until `stop`. Messages that wait by then are still written, and settlements are accepted after it. Stop it once no
     /// more messages are accepted.
     pub async fn run(self, stop: CancellationToken) {
-        let inner = self.inner;
+        let Self { inner, promotion_requests } = self;
         let flushers = TaskTracker::new();
         for _ in 0..inner.options.flushers.clamp(1, 8) {
             flushers.spawn(accept::run(Arc::clone(&inner)));
@@ -58,6 +63,7 @@ impl Service {
             tokio::join!(
                 poll_backlogs(&inner),
                 poll_due(&inner),
+                promoter::run(&inner, promotion_requests),
                 run_maintenance(&inner),
                 release_unused_claims(&inner),
                 write_health::monitor(&inner),

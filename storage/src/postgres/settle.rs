@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use hub_core::delivery::{SettleOutcome, Settlement};
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
 use hub_core::port::StoreError;
 use hub_core::time::Timestamp;
@@ -17,11 +17,12 @@ use uuid::Uuid;
 use super::error::PgError;
 use super::inner::Inner;
 use super::load::Load;
-use super::row;
+use super::outbox_port::DeadLetterNotice;
 use super::signals::UnusedClaim;
 use super::tables::attempts::{self, AttemptRow};
 use super::tables::{PgQuery, array};
 use super::text::Charset;
+use super::{promoter, row};
 
 /// The number of the first parameter for [`attempts::COLUMNS`] in both statements.
 const FIRST_ATTEMPT_ARRAY: usize = 10;
@@ -44,6 +45,11 @@ pub(super) static REQUEUE: LazyLock<String> = LazyLock::new(|| {
         attempt_columns = attempts::COLUMNS.names(),
     )
 });
+/// Passes valid claims to the consumer, for `lease` milliseconds from now.
+pub(super) const EXTEND: &str = "UPDATE deliveries d SET owner = 0, lease_end = hub_now() + u.lease * interval '1 millisecond' \
+     FROM unnest($1::uuid[], $2::int4[], $3::int8[], $4::int8[]) AS u(id, attempt, owner, lease) \
+     WHERE d.id = ANY (ARRAY[u.id]) AND d.owner = u.owner AND d.attempt = u.attempt RETURNING d.id, d.attempt AS number";
+
 pub(super) const ALREADY_SETTLED: &str = "SELECT a.id, a.number FROM \
      unnest($1::uuid[], $2::int4[], $3::int8[], $4::int8[], $5::text[]) AS u(id, number, node, started, outcome) \
      JOIN attempts a ON a.id = ANY (ARRAY[u.id]) AND a.number = ANY (ARRAY[u.number]) AND a.node = u.node AND a.outcome = u.outcome \
@@ -64,14 +70,6 @@ fn attempt_key(settlement: &Settlement) -> AttemptKey {
 
 fn read_attempt_key(row: &PgRow) -> Result<AttemptKey, PgError> {
     Ok((row::get(row, "id")?, row::get(row, "number")?))
-}
-
-fn is_unanswered(settlement: &Settlement) -> bool {
-    match &settlement.attempt {
-        Some(attempt) => attempt.outcome.is_unanswered(),
-        // A retry without a record of the attempt: it is unknown whether the target answered.
-        None => matches!(settlement.outcome, SettleOutcome::RetryAt { .. }),
-    }
 }
 
 fn attempt_rows<'a>(settlements: &[&'a Settlement], charset: Charset) -> Vec<AttemptRow<'a>> {
@@ -97,7 +95,7 @@ fn settle_query(
         .bind(array(settlements, |settlement| attempt_key(settlement).1))
         .bind(array(settlements, |settlement| settlement.claim.owner.0.cast_signed()))
         .bind(array(settlements, |settlement| settlement.error.as_deref().map(|text| charset.sanitize(text))))
-        .bind(array(settlements, |settlement| is_unanswered(settlement)))
+        .bind(array(settlements, |settlement| settlement.is_unanswered()))
         .bind(array(settlements, |settlement| settlement.attempt.is_some()))
 }
 
@@ -146,6 +144,24 @@ fn requeue_query(
     attempts::bind(query, &attempt_rows)
 }
 
+/// When the lease ends, if the settlement extends one.
+const fn extended_until(settlement: &Settlement) -> Option<Timestamp> {
+    match settlement.outcome {
+        SettleOutcome::Extend { until } => Some(until),
+        _ => None,
+    }
+}
+
+fn extend_query(settlements: &[&Settlement], now: Timestamp) -> PgQuery {
+    sqlx::query(EXTEND)
+        .bind(array(settlements, |settlement| attempt_key(settlement).0))
+        .bind(array(settlements, |settlement| attempt_key(settlement).1))
+        .bind(array(settlements, |settlement| settlement.claim.owner.0.cast_signed()))
+        .bind(array(settlements, |settlement| {
+            extended_until(settlement).map(|until| row::millis(until.since(now)))
+        }))
+}
+
 /// Ends attempts, as described by the port.
 pub(super) async fn settle(
     inner: &Inner,
@@ -171,29 +187,32 @@ async fn settle_chunk(
 ) -> Result<Vec<bool>, StoreError> {
     let (ends, waits): (Vec<&Settlement>, Vec<&Settlement>) =
         settlements.iter().partition(|settlement| final_state(&settlement.outcome).is_some());
-    let mut done: HashSet<AttemptKey> = HashSet::new();
+    let (extends, waits): (Vec<&Settlement>, Vec<&Settlement>) =
+        waits.into_iter().partition(|settlement| extended_until(settlement).is_some());
+    let mut written = Vec::new();
     let mut indeterminate = false;
+    // Once a part was written, the whole cannot be reported as certainly not done.
+    let partly = |written: &[PgRow], error: StoreError| {
+        if written.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
+    };
     if !ends.is_empty() {
         let query = |shard, charset| finish_query(&ends, shard, charset);
-        let rows = write_results(inner, deadline, &mut indeterminate, query).await?;
-        for row in &rows {
-            done.insert(read_attempt_key(row)?);
-            let target: ServiceName = row::service(row, "target")?;
-            let bytes: i32 = row::get(row, "bytes")?;
-            inner.loads.add(&target, Load { depth: -1, bytes: -i64::from(bytes) });
-        }
+        written = write_results(inner, deadline, &mut indeterminate, query).await?;
+        publish_consumer_dead_letters(inner, &written)?;
+        on_ended(inner, &written, deadline).await?;
     }
+    let now = inner.ports.clock.now();
     if !waits.is_empty() {
-        let now = inner.ports.clock.now();
         let query = |shard, charset| requeue_query(&waits, &[], shard, charset, now);
-        let rows = write_results(inner, deadline, &mut indeterminate, query).await.map_err(|error| {
-            // If final states were written, the whole cannot be reported as certainly not done.
-            if done.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
-        })?;
-        for row in &rows {
-            done.insert(read_attempt_key(row)?);
-        }
+        let rows = write_results(inner, deadline, &mut indeterminate, query).await;
+        written.extend(rows.map_err(|error| partly(&written, error))?);
     }
+    if !extends.is_empty() {
+        let rows =
+            write_results(inner, deadline, &mut indeterminate, |_, _| extend_query(&extends, now)).await;
+        written.extend(rows.map_err(|error| partly(&written, error))?);
+    }
+    let mut done = written.iter().map(read_attempt_key).collect::<Result<HashSet<_>, _>>()?;
     let late: Vec<&Settlement> =
         settlements.iter().filter(|settlement| !done.contains(&attempt_key(settlement))).collect();
     if !late.is_empty() {
@@ -202,6 +221,44 @@ async fn settle_chunk(
         }
     }
     Ok(settlements.iter().map(|settlement| done.contains(&attempt_key(settlement))).collect())
+}
+
+/// Reports ended messages, and promotes their successors. Reads the columns `id`, `target`, `bytes` and `has_ordering_key`, and
+/// returns the ids.
+pub(super) async fn on_ended(
+    inner: &Inner,
+    rows: &[PgRow],
+    deadline: Instant,
+) -> Result<Vec<MessageId>, PgError> {
+    let mut ids = Vec::with_capacity(rows.len());
+    let mut has_ordering_key = false;
+    for row in rows {
+        ids.push(row::message_id(row, "id")?);
+        has_ordering_key |= row::get::<bool>(row, "has_ordering_key")?;
+        let bytes: i32 = row::get(row, "bytes")?;
+        inner.loads.add(&row::service(row, "target")?, Load { depth: -1, bytes: -i64::from(bytes) });
+    }
+    inner.signals.notify_ended(&ids);
+    if has_ordering_key {
+        promoter::promote(inner, deadline).await;
+    }
+    Ok(ids)
+}
+
+/// Tells the broker of the dead letters that consumers have made. Those of nodes pass through its own queue.
+fn publish_consumer_dead_letters(inner: &Inner, rows: &[PgRow]) -> Result<(), PgError> {
+    let Some(outbox) = &inner.ports.outbox else { return Ok(()) };
+    for row in rows {
+        if row::node(row, "owner")? == NodeId::CONSUMER && row::get::<Option<&str>>(row, "reason")?.is_some()
+        {
+            outbox.publish_dead_letters(vec![DeadLetterNotice {
+                id: row::message_id(row, "id")?,
+                target: row::service(row, "target")?,
+                reason: row::parsed(row, "reason")?,
+            }]);
+        }
+    }
+    Ok(())
 }
 
 /// Runs a statement that writes results. Only the refusal of a row is final: a result stays valid while an operator grants a
@@ -228,13 +285,8 @@ pub(super) async fn release(
     deadline: Instant,
 ) -> Result<(), StoreError> {
     for chunk in unused.chunks(MAX_BATCH_SIZE) {
-        let released = |one: &UnusedClaim| Settlement {
-            urgent: false,
-            claim: one.claim.clone(),
-            outcome: SettleOutcome::Released,
-            attempt: None,
-            error: None,
-        };
+        let released =
+            |one: &UnusedClaim| Settlement::without_attempt(one.claim.clone(), SettleOutcome::Released);
         let settlements: Vec<Settlement> = chunk.iter().map(released).collect();
         let settlements: Vec<&Settlement> = settlements.iter().collect();
         let now = inner.ports.clock.now();

@@ -10,7 +10,7 @@ use sqlx::{ConnectOptions, PgConnection};
 use uuid::Uuid;
 
 use super::migrations::MIGRATIONS;
-use super::{certificates, partition_functions, views};
+use super::{certificates, partition_functions, schema_v0_3, views};
 use crate::copy::Origin;
 
 /// The oldest version that works, and the oldest one without a warning.
@@ -186,6 +186,8 @@ pub(super) async fn prepare_connection(
         checked => checked?,
     }
     let applied = migrate(connection).await?;
+    // For the operator, these additions are a migration like any other.
+    let applied = applied.max(schema_v0_3::install(connection).await?.into());
     // If the server is read-only now, the next start tries again.
     if let Err(error) = partition_functions::update(connection).await {
         tracing::warn!(%error, "the functions that create upcoming partitions are not those of this version");

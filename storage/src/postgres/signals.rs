@@ -1,10 +1,12 @@
 //! Signals for this node's dispatcher: claims made with an insert, targets with due messages, and when to look again.
+//! The store's listener hears of due and ended messages here, too.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, OnceLock};
 
 use hub_core::delivery::Claim;
-use hub_core::id::ServiceName;
-use hub_core::port::{Claimed, QueueSignal};
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::port::{Claimed, QueueSignal, StoreListener};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -29,6 +31,7 @@ pub(super) struct Signals {
     state: Mutex<State>,
     signal_ready: Notify,
     unused_ready: Notify,
+    listener: OnceLock<Arc<dyn StoreListener>>,
 }
 
 #[derive(Default)]
@@ -43,6 +46,17 @@ struct State {
 }
 
 impl Signals {
+    pub(super) fn listen(&self, listener: Arc<dyn StoreListener>) {
+        self.listener.get_or_init(|| listener);
+    }
+
+    /// Reports messages that have ended, or are dead letters.
+    pub(super) fn notify_ended(&self, messages: &[MessageId]) {
+        if let Some(listener) = self.listener.get() {
+            listener.on_ended(messages);
+        }
+    }
+
     /// This node delivers from now on.
     pub(super) fn start(&self) {
         let mut state = self.state.lock();
@@ -91,6 +105,10 @@ impl Signals {
 
     /// Reports targets with due messages, and when the next message becomes due.
     pub(super) fn notify_due(&self, due: impl IntoIterator<Item = ServiceName>, next_due: Option<Timestamp>) {
+        let due: BTreeSet<ServiceName> = due.into_iter().collect();
+        if let Some(listener) = self.listener.get() {
+            due.iter().for_each(|target| listener.on_due(target));
+        }
         let mut state = self.state.lock();
         if !state.running {
             return;

@@ -16,7 +16,7 @@ use super::claim;
 use super::error::PgError;
 use super::inner::Inner;
 use super::outbox_port::DeadLetterNotice;
-use super::row;
+use super::{promoter, row};
 
 pub(super) const TARGETS_WITH_EXPIRED: &str = "SELECT DISTINCT e.target FROM (SELECT d.target FROM deliveries d \
      WHERE d.owner IS NULL AND d.ends_at > '-infinity' AND d.ends_at <= hub_now() ORDER BY d.ends_at, d.id LIMIT $1) e";
@@ -205,6 +205,7 @@ async fn expire_messages(
     let query = sqlx::query(EXPIRE_WAITING).bind(max_rows).bind(unregistered).bind(shard.number).bind(names);
     let rows = inner.work.write(during, deadline, query).await?;
     inner.shards.release(shard);
+    promoter::promote(inner, deadline).await;
     let notices = rows
         .iter()
         .filter_map(|row| read_dead_letter_notice(row).transpose())

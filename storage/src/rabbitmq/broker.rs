@@ -50,6 +50,11 @@ impl Shared {
         self.ports.clock.instant()
     }
 
+    /// Whether the target gets no queues.
+    pub(super) fn is_bypassed(&self, target: &ServiceName) -> bool {
+        (self.ports.is_bypassed)(target)
+    }
+
     /// The state of the broker.
     pub(super) fn status(&self) -> BrokerStatus {
         let is_connected = self.metrics.connected.get() == 1;
@@ -94,7 +99,7 @@ impl Shared {
     /// Copies dead letters to the dead-letter queues.
     pub(super) fn publish_dead_letters(&self, dead_letters: Vec<DeadLetterNotice>) {
         let deadline = self.now() + Duration::from_secs(3600);
-        for notice in dead_letters {
+        for notice in dead_letters.into_iter().filter(|notice| !self.is_bypassed(&notice.target)) {
             let envelope = Envelope { payload: Payload::DeadLetter(notice), deadline };
             if self.dead_letters.try_send(envelope).is_err() {
                 self.metrics.dead_letters_dropped.inc();
@@ -190,7 +195,7 @@ impl PublisherHandle {
 
 impl Outbox for PublisherHandle {
     fn reserve(&self, target: &ServiceName) -> Option<Duration> {
-        self.0.flow_control.try_reserve(target).then_some(PUBLISH_LEASE)
+        (!self.0.is_bypassed(target) && self.0.flow_control.try_reserve(target)).then_some(PUBLISH_LEASE)
     }
 
     fn cancel_reservation(&self, target: &ServiceName) {

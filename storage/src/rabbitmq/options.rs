@@ -90,8 +90,10 @@ pub struct Ports {
     pub ids: Arc<dyn IdSource>,
     /// Where metrics are registered.
     pub metrics: prometheus::Registry,
-    /// The currently registered services. Each has its queues, and this node consumes them while the service may be called.
+    /// The services that the hub pushes to. Each has its queues, and this node consumes them while the service may be called.
     pub services: Arc<dyn Fn() -> Vec<ServiceName> + Send + Sync>,
+    /// Whether a target gets no queues, because it pulls its messages or is a topic.
+    pub is_bypassed: Arc<dyn Fn(&ServiceName) -> bool + Send + Sync>,
 }
 
 /// The RabbitMQ client could not be set up.

@@ -358,7 +358,7 @@ fn read(row: &SqliteRow) -> Result<(StoredMessage, Option<DeliveryRow>), DbError
 fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
     let ends_at = delivery.ends_at();
     let DeliveryRow {
-        position: _,
+        position,
         status,
         due,
         attempt,
@@ -386,6 +386,8 @@ fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
         retry_count,
         may_have_arrived: may_have_arrived || claimed,
         error: if claimed { Some(UNREPORTED_ERROR.into()) } else { error },
+        place: position.as_ref().map(|position| position.place),
+        own_due: position.and_then(|position| position.own_due),
     }
 }
 

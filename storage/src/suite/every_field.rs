@@ -45,11 +45,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
         }),
         hold: Some(HoldKind::Sender { path: "/check".into(), check_at: now.plus(HOUR / 2) }),
         ordering_key: Some("\u{c4}da's \\ \"key\"".into()),
-        extras: Some(Arc::new(Extras {
-            keep_reply: true,
-            topic: Some(sender.clone()),
-            publication_id: Some(id),
-        })),
+        extras: Some(Arc::new(Extras { keep_reply: true, topic: Some(sender), publication_id: Some(id) })),
     }
 }
 

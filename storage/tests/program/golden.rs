@@ -7,13 +7,16 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hub_core::audit::Record;
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
+use hub_core::delivery::Ack;
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
+use hub_core::message::Extras;
 use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
 use hub_core::port::{
     AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, FreeSlots,
     SweepReport,
 };
+use hub_core::port::{AckOutcome, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
@@ -150,11 +153,28 @@ fn with_virtual_time() -> Insert {
     insert
 }
 
+fn with_key_and_extras() -> Insert {
+    let mut insert = Insert { dead_letter_if_full: true, ..with_virtual_time() };
+    let extras =
+        Extras { keep_reply: true, topic: Some("news".parse().unwrap()), publication_id: Some(id(9)) };
+    insert.items[0].message.extras = Some(extras.into());
+    insert.items[1].message.ordering_key = Some("käy".into());
+    insert
+}
+
+fn settlements_v2() -> Vec<Settlement> {
+    let mut all = settlements();
+    all[0].urgent = true;
+    all.push(Settlement::without_attempt(claim(9), SettleOutcome::Extend { until: at(43_200_000) }));
+    all
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     let items = vec![Item { claim: Some(claim(1)), ..message().into() }, Item::from(minimal_message())];
     let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: Some(Duration::from_secs(9)) };
     let insert = Insert::new(items, true, limits);
     let want = FreeSlots { target: "world".parse().unwrap(), count: 50, lease: Duration::from_secs(20) };
+    let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
     let claim_one = ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease };
     let claim =
         ClaimDue { owner: NodeId(300), term: 7, free_slots: vec![want], aging_interval: Duration::ZERO };
@@ -191,6 +211,16 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("hasten", Command::MakeDue(vec![id(1), id(2)])),
         ("expedite", Command::Expedite(vec![id(1), id(2)])),
         ("claim_one", Command::ClaimOne(claim_one)),
+        ("insert_v5", Command::Insert(with_key_and_extras())),
+        ("settle_v2", Command::Settle(settlements_v2())),
+        ("take", Command::Take { take, aging_interval: Duration::from_secs(600) }),
+        (
+            "ack",
+            Command::Ack(vec![
+                Ack { message: id(1), reply: Some("[1]".into()) },
+                Ack { message: id(2), reply: None },
+            ]),
+        ),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),
         ("forget_audits", Command::PruneAudit(PruneAudit { before: at(9), limit: 1_000 })),
     ]
@@ -233,6 +263,24 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("audited", Reply::Audited),
         ("given", Reply::HoldsEnded(vec![Some(Status::Pending), None, Some(Status::Cancelled)])),
         ("archived", Reply::Archived),
+        (
+            "acked",
+            Reply::Acked(vec![
+                AckOutcome::Delivered,
+                AckOutcome::Repeated,
+                AckOutcome::Conflict(Status::Expired),
+                AckOutcome::NotFound,
+            ]),
+        ),
+        (
+            "inserted_dead_letter",
+            Reply::Inserted(vec![Ok(Accepted {
+                id: id(1),
+                status: Status::DeadLetter,
+                created_at: at(0),
+                replayed: false,
+            })]),
+        ),
     ];
     let names = [
         "done_held",
@@ -253,16 +301,25 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
-        "claim_one" | "expedite" => "0.3.0",
+        "ack"
+        | "acked"
+        | "claim_one"
+        | "expedite"
+        | "insert_v5"
+        | "inserted_dead_letter"
+        | "settle_v2"
+        | "take" => "0.3.0",
         "claim_v2" | "drop_dead_letters" | "hasten" | "insert_v4" => "0.2.0",
         _ => "0.1.0",
     };
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release);
     let path = folder.join(format!("{name}.bin"));
     if std::env::var_os("HUB_WRITE_GOLDEN").is_some() && !path.exists() {
-        let (_, command) = commands().into_iter().find(|(known, _)| *known == name).unwrap();
         let mut bytes = BytesMut::new();
-        command.encode().write(RequestId(Uuid::nil()), &mut bytes);
+        match commands().into_iter().find(|(known, _)| *known == name) {
+            Some((_, command)) => command.encode().write(RequestId(Uuid::nil()), &mut bytes),
+            None => bytes.extend(replies().into_iter().find(|(known, _)| *known == name).unwrap().1.encode()),
+        }
         std::fs::write(&path, bytes).unwrap();
     }
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())).into()

@@ -129,17 +129,17 @@ async fn connect(folder: &Path) -> SqliteConnection {
     SqliteConnection::connect_with(&options).await.unwrap()
 }
 
+/// Leaves out the columns that later versions add without a migration.
+const RELEASED_COLUMNS: &str = "SELECT name FROM pragma_table_info(?) \
+     WHERE name NOT IN ('twin', 'ordering_key', 'extras', 'place', 'own_due') ORDER BY cid";
+
 /// Every row as a statement that inserts it, with the columns that the release knows.
 async fn rows(folder: &Path, tables: &[&str]) -> String {
     let mut connection = connect(folder).await;
     let mut text = String::new();
     for table in tables {
         let columns: Vec<String> =
-            sqlx::query_scalar("SELECT name FROM pragma_table_info(?) WHERE name <> 'twin' ORDER BY cid")
-                .bind(table)
-                .fetch_all(&mut connection)
-                .await
-                .unwrap();
+            sqlx::query_scalar(RELEASED_COLUMNS).bind(table).fetch_all(&mut connection).await.unwrap();
         let quoted: Vec<String> = columns.iter().map(|name| format!("quote({name})")).collect();
         let query = format!(
             "SELECT 'INSERT INTO {table} ({}) VALUES (' || {} || ');' FROM {table} ORDER BY 1",
@@ -194,6 +194,28 @@ async fn this_version_writes_the_rows_of_its_release() {
     machine.close().await.unwrap();
     assert_eq!(rows(folder.path(), &TABLES).await, golden("rows_3.sql"));
     assert_eq!(std::fs::read_to_string(folder.path().join("current")).unwrap(), golden("current"));
+}
+
+#[tokio::test]
+async fn the_database_stays_readable_for_0_2_until_it_holds_data_of_0_3() {
+    let folder = tempfile::tempdir().unwrap();
+    let version = async || -> i64 {
+        sqlx::query_scalar("PRAGMA user_version").fetch_one(&mut connect(folder.path()).await).await.unwrap()
+    };
+    let (mut machine, _) = open(folder.path()).await;
+    apply(&mut machine, 1, commands()).await;
+    machine.close().await.unwrap();
+    assert_eq!(version().await, 4);
+
+    let keyed = NewMessage { ordering_key: Some("key".into()), idempotency: None, ..message(99) };
+    let insert = Insert::new(vec![keyed.clone().into()], false, BacklogLimits::NONE);
+    apply(&mut machine, 2, vec![Command::Insert(insert)]).await;
+    machine.close().await.unwrap();
+    assert_eq!(version().await, 5);
+
+    drop(machine);
+    let (machine, _) = open(folder.path()).await;
+    assert_eq!(machine.reader().record(keyed.id).await.unwrap().unwrap().message, keyed.to_message());
 }
 
 /// Held for a transaction, and until the sender confirms it; and a transaction that has ended.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
 use hub_core::message::{NewMessage, Status};
-use hub_core::port::{AcceptRefusal, Accepted, BacklogBound, StoreError};
+use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, StoreError};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
@@ -39,6 +39,9 @@ pub(super) struct PendingRow {
     /// Index of the unit, and the position in it.
     position: (usize, usize),
     pub(super) message: NewMessage,
+    pub(super) mode: AcceptMode,
+    /// Whether it is written as a dead letter, because its backlog is full.
+    pub(super) is_dead_letter: bool,
     /// The lease of the claim written with the message, if a slot was free.
     pub(super) lease: Option<Duration>,
     /// How long the sweeper leaves publishing to this node.
@@ -69,7 +72,7 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(mut units: Vec<WriteUnit>) -> Self {
         let deadline = units.iter().map(|unit| unit.deadline).max();
-        let atomic = units.iter().any(|unit| unit.atomic);
+        let atomic = units.iter().any(|unit| unit.mode == AcceptMode::Atomic);
         let mut rows: Vec<PendingRow> = Vec::new();
         let mut duplicates: Vec<Duplicate> = Vec::new();
         let mut ids = HashMap::new();
@@ -92,6 +95,8 @@ impl Batch {
                     rows.push(PendingRow {
                         position,
                         message,
+                        mode: unit.mode,
+                        is_dead_letter: false,
                         lease: None,
                         publish_grace: None,
                         head_start: None,
@@ -165,6 +170,9 @@ fn accept_result(row: &PendingRow, retry_after: Duration) -> AcceptResult {
         replayed: false,
     };
     match &row.outcome {
+        Some(RowOutcome::Inserted) if row.is_dead_letter => {
+            Ok(Accepted { status: Status::DeadLetter, ..accepted(message.created_at) })
+        }
         Some(RowOutcome::Inserted) => Ok(accepted(message.created_at)),
         Some(RowOutcome::Existing { created_at, .. }) => Ok(accepted(*created_at)),
         Some(RowOutcome::Replayed { id, created_at }) => {

@@ -5,20 +5,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::Claim;
+use hub_core::delivery::{Claim, DeadReason};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
-use hub_core::port::{Claimed, StoreError};
+use hub_core::port::{AcceptMode, Claimed, StoreError};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::batch::{Batch, PendingRow, RowOutcome};
 use super::queue::WriteUnit;
 use super::{dedup, statement, unstorable};
-use crate::postgres::Outgoing;
 use crate::postgres::error::{PgError, execute_command};
 use crate::postgres::inner::Inner;
 use crate::postgres::load::Load;
+use crate::postgres::{DeadLetterNotice, Outgoing};
 
 /// The backoff before a statement is repeated.
 const RETRY_BACKOFF_MS: u64 = 50;
@@ -53,6 +53,7 @@ async fn flush(inner: &Inner, units: Vec<WriteUnit>) {
         abandon(inner, &mut batch, started, unknown);
     } else {
         dispatch_committed(inner, &mut batch, started);
+        publish_dead_letters(inner, &batch);
     }
     batch.respond(written, inner.options.backlog_retry_after);
 }
@@ -102,7 +103,10 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
     let mut existing = guard.release(found)?;
     for (at, bound) in full {
         if let Some(row) = batch.rows.get_mut(at) {
-            row.outcome = Some(existing.remove(&row.message.id.0).unwrap_or(RowOutcome::BacklogFull(bound)));
+            match existing.remove(&row.message.id.0) {
+                None if row.mode == AcceptMode::DeadLetterIfFull => row.is_dead_letter = true,
+                found => row.outcome = found.or(Some(RowOutcome::BacklogFull(bound))),
+            }
         }
     }
     Ok(())
@@ -115,8 +119,14 @@ fn message_bytes(message: &NewMessage) -> i64 {
 /// Reserves a slot, or room in the broker, for each message that can start at once. The others get their place in the fair queue.
 fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
     let ports = &inner.ports;
-    for row in batch.rows.iter_mut().filter(|row| row.outcome.is_none() && row.message.may_start(now)) {
+    for row in batch
+        .rows
+        .iter_mut()
+        .filter(|row| row.outcome.is_none() && !row.is_dead_letter && row.message.may_start(now))
+    {
         match &ports.outbox {
+            // It waits for its promotion.
+            _ if row.message.ordering_key.is_some() => {}
             Some(outbox) => row.publish_grace = outbox.reserve(&row.message.target),
             None => row.lease = ports.slots.try_reserve(&row.message.target),
         }
@@ -316,6 +326,19 @@ fn inserted_claim(inner: &Inner, row: &PendingRow, started: Timestamp, lease: Du
     }
 }
 
+fn publish_dead_letters(inner: &Inner, batch: &Batch) {
+    let Some(outbox) = &inner.ports.outbox else { return };
+    let dead =
+        batch.rows.iter().filter(|row| row.is_dead_letter && row.outcome == Some(RowOutcome::Inserted));
+    for PendingRow { message, .. } in dead {
+        outbox.publish_dead_letters(vec![DeadLetterNotice {
+            id: message.id,
+            target: message.target.clone(),
+            reason: DeadReason::BacklogFull,
+        }]);
+    }
+}
+
 /// Passes committed messages to the dispatcher or the broker. The others wait.
 fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
     let mut claimed = Vec::new();
@@ -323,7 +346,7 @@ fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
     let mut due = std::collections::BTreeSet::new();
     let mut later = None::<Timestamp>;
     for row in &mut batch.rows {
-        if row.message.hold.is_some() {
+        if row.message.hold.is_some() || row.is_dead_letter {
             continue;
         }
         let (new, ours) = match row.outcome {
@@ -353,7 +376,7 @@ fn dispatch_committed(inner: &Inner, batch: &mut Batch, started: Timestamp) {
             continue;
         }
         release_reservation(inner, row);
-        if new {
+        if new && row.message.ordering_key.is_none() {
             if row.message.may_start(started) {
                 due.insert(row.message.target.clone());
             } else {

@@ -15,6 +15,7 @@ use hub_core::port::{AcceptMode, StoreError};
 use tokio::sync::oneshot;
 
 use super::inner::Inner;
+use super::promoter;
 pub(super) use flusher::run;
 pub(super) use queue::WriteQueue;
 use queue::{AcceptResult, MAX_FLUSH_BYTES, MAX_FLUSH_ROWS, Ticket, WriteUnit};
@@ -42,7 +43,7 @@ fn split_into_units(messages: Vec<NewMessage>, mode: AcceptMode) -> Vec<(usize, 
     for message in messages {
         let size = message.size_hint();
         let full = chunk.len() >= MAX_UNIT_ROWS || bytes + size > MAX_FLUSH_BYTES;
-        if mode == AcceptMode::Each && !chunk.is_empty() && full {
+        if mode != AcceptMode::Atomic && !chunk.is_empty() && full {
             units.push((bytes, std::mem::take(&mut chunk)));
             bytes = 0;
         }
@@ -65,13 +66,13 @@ pub(super) async fn accept(
     if let Some(fault) = inner.work.fail_fast_error() {
         return Err(fault.into());
     }
+    let joins_key = messages.iter().any(|message| message.ordering_key.is_some() && message.hold.is_none());
     let mut queued = Vec::new();
     let mut failed = None;
     for (bytes, messages) in split_into_units(messages, mode) {
         let (response, receiver) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
-        let atomic = mode == AcceptMode::Atomic;
-        let unit = WriteUnit { messages, atomic, bytes, deadline, response, ticket: Arc::clone(&ticket) };
+        let unit = WriteUnit { messages, mode, bytes, deadline, response, ticket: Arc::clone(&ticket) };
         match inner.queue.push(unit) {
             Ok(()) => queued.push(QueuedUnit { response: receiver, ticket }),
             Err(error) => {
@@ -90,6 +91,9 @@ pub(super) async fn accept(
                 failed = failed.filter(|_| !unknown).or(Some(error));
             }
         }
+    }
+    if joins_key && !results.is_empty() {
+        promoter::promote(inner, deadline).await;
     }
     match failed {
         None => Ok(results),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::message::NewMessage;
-use hub_core::port::{AcceptRefusal, Accepted, StoreError};
+use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -28,8 +28,7 @@ pub(super) type AcceptResult = Result<Accepted, AcceptRefusal>;
 /// Messages of one caller that are written in one statement.
 pub(super) struct WriteUnit {
     pub(super) messages: Vec<NewMessage>,
-    /// Write all messages or none.
-    pub(super) atomic: bool,
+    pub(super) mode: AcceptMode,
     pub(super) bytes: usize,
     pub(super) deadline: Instant,
     pub(super) response: oneshot::Sender<Result<Vec<AcceptResult>, StoreError>>,
@@ -197,7 +196,8 @@ impl State {
         while let Some(unit) = self.units.front() {
             rows += unit.messages.len();
             bytes += unit.bytes;
-            let alone = unit.atomic && !flush.is_empty();
+            let atomic = unit.mode == AcceptMode::Atomic;
+            let alone = atomic && !flush.is_empty();
             if alone || (!flush.is_empty() && (rows > MAX_FLUSH_ROWS || bytes > MAX_FLUSH_BYTES)) {
                 break;
             }
@@ -209,7 +209,6 @@ impl State {
                 bytes -= unit.bytes;
                 continue;
             }
-            let atomic = unit.atomic;
             flush.push(unit);
             if atomic {
                 break;
@@ -229,7 +228,8 @@ mod tests {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let deadline = Instant::now();
         let (response, _) = oneshot::channel();
-        WriteUnit { messages: Vec::new(), atomic, bytes, deadline, response, ticket: Arc::default() }
+        let mode = if atomic { AcceptMode::Atomic } else { AcceptMode::Each };
+        WriteUnit { messages: Vec::new(), mode, bytes, deadline, response, ticket: Arc::default() }
     }
 
     #[tokio::test]

@@ -28,7 +28,7 @@ static INSERT_MESSAGES: LazyLock<String> = LazyLock::new(|| {
 static INSERT_HELD: LazyLock<String> = LazyLock::new(|| {
     format!(
         include_str!("../sql/copy_held.sql"),
-        hold_arrays = held::COLUMNS.arrays(10),
+        hold_arrays = held::COLUMNS.arrays(11),
         hold_values = held::COLUMNS.values("u"),
         hold_columns = held::COLUMNS.names(),
     )
@@ -88,11 +88,24 @@ struct DeliveryRow<'a> {
     may_have_arrived: bool,
     error_message: Option<Cow<'a, str>>,
     bytes: i32,
+    ordering_key: Option<&'a str>,
+    place: Option<i64>,
+    own_due: Option<i64>,
 }
 
 impl<'a> DeliveryRow<'a> {
     fn new(stored: &'a StoredMessage, delivery: &'a DeliveryState, offset: ClockOffset) -> Self {
-        let DeliveryState { status, due, ends_at, attempt, retry_count, may_have_arrived, error } = delivery;
+        let DeliveryState {
+            status,
+            due,
+            ends_at,
+            attempt,
+            retry_count,
+            may_have_arrived,
+            error,
+            place,
+            own_due,
+        } = delivery;
         let message = &stored.message;
         Self {
             id: message.id.0,
@@ -108,6 +121,9 @@ impl<'a> DeliveryRow<'a> {
             may_have_arrived: *may_have_arrived,
             error_message: error.as_deref().map(text::sanitize),
             bytes: message_bytes(stored),
+            ordering_key: message.ordering_key.as_deref(), // Below all places that the sequence gives out. A user that may only write rows could not advance it.
+            place: place.map(|place| place - i64::MAX),
+            own_due: database_millis(offset, *own_due),
         }
     }
 }
@@ -130,6 +146,9 @@ pub(super) fn insert_deliveries(open: &[(&StoredMessage, &DeliveryState)], offse
         .bind(array(&rows, |row| row.may_have_arrived))
         .bind(array(&rows, |row| row.error_message.as_deref()))
         .bind(array(&rows, |row| row.bytes))
+        .bind(array(&rows, |row| row.ordering_key))
+        .bind(array(&rows, |row| row.place))
+        .bind(array(&rows, |row| row.own_due))
 }
 
 /// Inserts the state of held messages.
@@ -144,7 +163,8 @@ pub(super) fn insert_held(rows: &[(&StoredMessage, &HoldKind)], offset: ClockOff
         .bind(array(rows, |(row, _)| database_millis(offset, row.deliver_at)))
         .bind(array(rows, |(row, _)| database_millis(offset, row.message.expires_at)))
         .bind(array(rows, |(row, _)| row.too_old_at.as_millis()))
-        .bind(array(rows, |(row, _)| message_bytes(row)));
+        .bind(array(rows, |(row, _)| message_bytes(row)))
+        .bind(array(rows, |(row, _)| row.message.ordering_key.as_deref()));
     held::bind(query, &hold_rows)
 }
 

@@ -1,21 +1,22 @@
 -- Releases held messages that have no reason, and drops those that have one. Messages that are no longer held are left as is.
 -- `$3`: how long the sweeper leaves publishing of due messages to this node; null without a broker.
+-- `$5`: the order in which they join their ordering keys.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now),
 -- Sorted by id, so that two statements never deadlock.
 picked AS MATERIALIZED (
-    SELECT p.id, u.reason FROM unnest($1::uuid[], $2::text[]) AS u(id, reason)
+    SELECT p.id, u.reason, u.ordinal FROM unnest($1::uuid[], $2::text[], $5::int4[]) AS u(id, reason, ordinal)
     CROSS JOIN LATERAL (SELECT h.id FROM held h WHERE h.id = ANY (ARRAY[u.id]) FOR UPDATE) AS p
 ),
 gone AS (
     DELETE FROM held h USING picked p WHERE h.id = ANY (ARRAY[p.id])
-    RETURNING h.id, h.target, h.priority, h.created_at, h.deliver_at, h.expires_at, h.age, h.bytes, p.reason
+    RETURNING h.id, h.target, h.priority, h.created_at, h.deliver_at, h.expires_at, h.age, h.bytes, h.ordering_key, p.reason, p.ordinal
 ),
 opened AS (
-    INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, publish_after, bytes)
+    INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, publish_after, bytes, ordering_key)
     SELECT g.id, g.target, g.priority, 'pending', g.created_at, greatest(g.deliver_at, m.now), g.expires_at,
         least(g.expires_at, m.now + g.age),
-        CASE WHEN g.deliver_at > m.now THEN NULL ELSE m.now + $3::int8 * interval '1 millisecond' END, g.bytes
-    FROM gone g CROSS JOIN moment m WHERE g.reason IS NULL
+        CASE WHEN g.deliver_at > m.now THEN NULL ELSE m.now + $3::int8 * interval '1 millisecond' END, g.bytes, g.ordering_key
+    FROM gone g CROSS JOIN moment m WHERE g.reason IS NULL ORDER BY g.ordinal
 ),
 ended AS (
     UPDATE messages m SET status = 'cancelled', processed_at = n.now, error_message = g.reason
@@ -32,6 +33,6 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET depth = b.depth + excluded.depth, bytes = b.bytes + excluded.bytes,
         touched_at = excluded.touched_at
 )
-SELECT g.id, g.target, g.priority, g.bytes, g.reason IS NOT NULL AS dropped,
+SELECT g.id, g.target, g.priority, g.bytes, g.reason IS NOT NULL AS dropped, g.ordering_key IS NOT NULL AS has_ordering_key,
     hub_millis(greatest(g.deliver_at, m.now)) - hub_millis(m.now) AS wait
 FROM gone g CROSS JOIN moment m

@@ -5,7 +5,7 @@ picked AS MATERIALIZED (
     SELECT x.id FROM moment m CROSS JOIN generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
         SELECT d.id FROM deliveries d
         WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due > m.now
-            AND d.status = 'retrying'
+            AND d.due < '9999-01-01' AND d.status = 'retrying'
             AND ($2 OR NOT EXISTS (SELECT FROM attempts a WHERE a.id = ANY (ARRAY[d.id]) AND a.number = ANY (ARRAY[d.attempt])
                 AND a.error_class = $3))
         ORDER BY d.due, d.id LIMIT $4

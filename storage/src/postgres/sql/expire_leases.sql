@@ -1,6 +1,7 @@
 -- Removes claims whose leases have expired. Their nodes may have died during an attempt, so it is unknown whether the target
 -- got the message. Leases that ended before $1 are skipped, because an earlier run found all of them. Always returns the
 -- current time. Attempts begin in the cluster's time: for $4 and $5, see $3 and $4 in `insert.sql`.
+-- The lease of a consumer (owner 0) counts as a retry, with the error $6.
 WITH moment AS MATERIALIZED (
     SELECT n.now, (CASE WHEN abs(hub_millis(n.now) - $4::int8) < 1000 THEN 0 ELSE hub_millis(n.now) - $4::int8 END - $5::int8)
         * interval '1 millisecond' AS clock_offset
@@ -13,9 +14,9 @@ picked AS MATERIALIZED (
     FOR UPDATE SKIP LOCKED
 ),
 expired AS (
-    UPDATE deliveries d SET status = CASE WHEN d.retry_count > 0 THEN 'retrying' ELSE 'pending' END, owner = NULL,
-        claimed_at = NULL, lease_end = NULL, may_have_arrived = true,
-        error_message = 'the node that made the attempt did not report how it ended'
+    UPDATE deliveries d SET status = CASE WHEN d.retry_count > 0 OR d.owner = 0 THEN 'retrying' ELSE 'pending' END, owner = NULL,
+        claimed_at = NULL, lease_end = NULL, may_have_arrived = true, retry_count = d.retry_count + (d.owner = 0)::int,
+        error_message = CASE WHEN d.owner = 0 THEN $6 ELSE 'the node that made the attempt did not report how it ended' END
     FROM picked p WHERE d.id = ANY (ARRAY[p.id])
     RETURNING d.id, d.target
 ),

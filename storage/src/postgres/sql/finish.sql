@@ -9,7 +9,7 @@ input AS MATERIALIZED (
 gone AS (
     DELETE FROM deliveries d USING input i WHERE d.id = ANY (ARRAY[i.id]) AND d.owner = i.owner AND d.attempt = i.attempt
     RETURNING d.id, d.target, d.retry_count, d.may_have_arrived, d.error_message, d.bytes, i.attempt, i.status, i.reason, i.error,
-        i.unanswered, i.has_attempt, {attempt_inputs}
+        i.unanswered, i.has_attempt, i.owner, d.ordering_key, {attempt_inputs}
 ),
 ended AS (
     UPDATE messages m SET status = g.status, processed_at = n.now, retry_count = g.retry_count, attempt = g.attempt,
@@ -36,4 +36,4 @@ counted AS (
         bytes = b.bytes + excluded.bytes, in_flight = b.in_flight + excluded.in_flight, delivered_total = b.delivered_total + excluded.delivered_total,
         dead_letters = b.dead_letters + excluded.dead_letters, touched_at = excluded.touched_at
 )
-SELECT g.id, g.attempt AS number, g.target, g.bytes FROM gone g
+SELECT g.id, g.attempt AS number, g.target, g.bytes, g.owner, g.reason, g.ordering_key IS NOT NULL AS has_ordering_key FROM gone g

@@ -3,6 +3,7 @@
 -- All times are given in the cluster's time. The database decides when a message is due and when it ends, so it stores these
 -- times by its own clock, which is `clock_offset` ahead. $3 is the true date, and $4 how far the cluster's time is ahead of it, in
 -- milliseconds. The database's clock counts as right if it is less than a second off.
+-- A message with a `backlog_error` is stored as the dead letter `backlog_full`.
 WITH moment AS MATERIALIZED (
     SELECT n.now, (CASE WHEN abs(hub_millis(n.now) - $3::int8) < 1000 THEN 0 ELSE hub_millis(n.now) - $3::int8 END - $4::int8)
         * interval '1 millisecond' AS clock_offset
@@ -10,12 +11,14 @@ WITH moment AS MATERIALIZED (
 ),
 input AS MATERIALIZED (
     SELECT u.caller, u.key, u.fingerprint, u.lease, u.publish, u.head_start * interval '1 millisecond' AS head_start,
-           u.risky_metadata, {message_values}, {hold_values},
+           u.risky_metadata, u.backlog_error, u.ordinal, {message_values}, {hold_values},
            u.transaction_id IS NOT NULL OR u.check_path IS NOT NULL AS held,
+           u.transaction_id IS NULL AND u.check_path IS NULL AND u.backlog_error IS NULL AS open,
            octet_length(u.content) + coalesce(octet_length(u.metadata_text), 0) AS bytes
-    FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::int8[], $11::bool[],
-                {message_arrays}, {hold_arrays})
-         AS u(caller, key, fingerprint, lease, publish, head_start, risky_metadata, {message_columns}, {hold_columns})
+    FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::int8[], $11::bool[], $12::text[],
+                {message_arrays}, {hold_arrays}) WITH ORDINALITY
+         AS u(caller, key, fingerprint, lease, publish, head_start, risky_metadata, backlog_error, {message_columns}, {hold_columns},
+              ordinal)
 ),
 -- Sorted by key, so that two statements never deadlock.
 keyed AS (
@@ -31,42 +34,49 @@ fresh AS MATERIALIZED (
     SELECT i.* FROM input i WHERE i.key IS NULL OR i.id IN (SELECT message FROM keyed)
 ),
 stored AS (
-    INSERT INTO messages ({message_columns}, metadata, status)
+    INSERT INTO messages ({message_columns}, metadata, status, processed_at, dead_reason, error_message)
     SELECT {message_columns}, CASE WHEN f.risky_metadata THEN hub_jsonb(f.metadata_text) ELSE f.metadata_text::jsonb END,
-        CASE WHEN f.held THEN 'held' ELSE 'pending' END
-    FROM fresh f
+        CASE WHEN f.held THEN 'held' WHEN f.open THEN 'pending' ELSE 'dead_letter' END,
+        CASE WHEN f.backlog_error IS NOT NULL THEN m.now END, CASE WHEN f.backlog_error IS NOT NULL THEN 'backlog_full' END, f.backlog_error
+    FROM fresh f CROSS JOIN moment m
     ON CONFLICT (id) DO NOTHING
-    RETURNING id
+    RETURNING id, target_service, status, processed_at
+),
+rare AS (
+    INSERT INTO endings (id, target, status, ended_at)
+    SELECT s.id, s.target_service, s.status, s.processed_at FROM stored s WHERE s.processed_at IS NOT NULL
 ),
 opened AS (
     INSERT INTO deliveries (id, target, priority, status, created_at, due, expires_at, ends_at, attempt, owner,
-        claimed_at, lease_end, publish_after, bytes)
+        claimed_at, lease_end, publish_after, bytes, ordering_key)
     SELECT f.id, f.target_service, f.priority, CASE WHEN f.lease IS NULL THEN 'pending' ELSE 'delivering' END, f.created_at,
         coalesce(m.now - f.head_start, f.deliver_at + m.clock_offset, m.now), f.expires_at + m.clock_offset,
         least(f.expires_at, f.too_old_at) + m.clock_offset,
         CASE WHEN f.lease IS NULL THEN 0 ELSE 1 END, CASE WHEN f.lease IS NOT NULL THEN $1::int8 END,
         CASE WHEN f.lease IS NOT NULL THEN m.now END, m.now + f.lease * interval '1 millisecond',
-        m.now + f.publish * interval '1 millisecond', f.bytes
+        m.now + f.publish * interval '1 millisecond', f.bytes, f.ordering_key
     FROM fresh f CROSS JOIN moment m
     -- Not a join, which would compare each row with every other.
-    WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE AND NOT f.held
+    WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE AND f.open
+    -- Messages join their ordering keys in this order.
+    ORDER BY f.ordinal
 ),
 -- Held messages do not count towards a backlog. Hubs compare `check_at` with the cluster's time.
 held_back AS (
-    INSERT INTO held (id, sender, target, priority, created_at, deliver_at, expires_at, age, bytes, {hold_columns})
+    INSERT INTO held (id, sender, target, priority, created_at, deliver_at, expires_at, age, bytes, ordering_key, {hold_columns})
     SELECT f.id, f.sender_service, f.target_service, f.priority, f.created_at, f.deliver_at + m.clock_offset, f.expires_at + m.clock_offset,
-        f.too_old_at - f.created_at, f.bytes, {hold_columns}
+        f.too_old_at - f.created_at, f.bytes, f.ordering_key, {hold_columns}
     FROM fresh f CROSS JOIN moment m WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE AND f.held
 ),
 counted AS (
-    INSERT INTO backlog AS b (target, slot, depth, bytes, in_flight, accepted_total, touched_at)
-    SELECT f.target_service, $2::int8, count(*) FILTER (WHERE NOT f.held), coalesce(sum(f.bytes) FILTER (WHERE NOT f.held), 0),
-        count(f.lease), count(*), max(m.now)
+    INSERT INTO backlog AS b (target, slot, depth, bytes, in_flight, accepted_total, dead_letters, touched_at)
+    SELECT f.target_service, $2::int8, count(*) FILTER (WHERE f.open), coalesce(sum(f.bytes) FILTER (WHERE f.open), 0),
+        count(f.lease), count(*), count(f.backlog_error), max(m.now)
     FROM fresh f CROSS JOIN moment m
     WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE
     GROUP BY f.target_service
     ON CONFLICT (target, slot) DO UPDATE SET depth = b.depth + excluded.depth,
         bytes = b.bytes + excluded.bytes, in_flight = b.in_flight + excluded.in_flight, accepted_total = b.accepted_total + excluded.accepted_total,
-        touched_at = excluded.touched_at
+        dead_letters = b.dead_letters + excluded.dead_letters, touched_at = excluded.touched_at
 )
 SELECT s.id FROM stored s

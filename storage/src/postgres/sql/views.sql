@@ -6,10 +6,10 @@ CREATE OR REPLACE VIEW message_status AS
 SELECT m.id, m.sender_service, m.target_service, m.message_type, m.content, m.created_at, m.processed_at,
        coalesce(d.status, m.status) AS status, coalesce(d.retry_count, m.retry_count) AS retry_count,
        CASE WHEN d.id IS NULL THEN m.error_message ELSE d.error_message END AS error_message,
-       m.metadata, CASE WHEN d.owner IS NULL THEN d.due END AS next_attempt_at
+       m.metadata, CASE WHEN d.owner IS NULL AND d.own_due IS NULL THEN d.due END AS next_attempt_at
 FROM messages m LEFT JOIN deliveries d ON d.id = m.id;
 
-COMMENT ON VIEW message_status IS 'Every message as it stands now. Read this instead of the table messages.';
+COMMENT ON VIEW message_status IS 'Every message with its current state. Read this instead of the table messages.';
 COMMENT ON TABLE messages IS
     'What was sent, and how it ended. While a message is open, the view message_status says where it stands.';
 COMMENT ON COLUMN messages.status IS 'As accepted (pending or held) until the message ends. The view message_status has the current one.';

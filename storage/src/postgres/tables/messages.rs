@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use hub_core::message::{Message, NewMessage};
+use hub_core::message::{Extras, Message, NewMessage};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
@@ -30,6 +30,8 @@ pub(in crate::postgres) const COLUMNS: Columns = Columns(&[
     ("deliver_at", ColumnType::Time),
     ("expires_at", ColumnType::Time),
     ("too_old_at", ColumnType::Time),
+    ("ordering_key", ColumnType::Text),
+    ("extras", ColumnType::Text),
 ]);
 
 /// The columns that a [`Message`] has no field for. Claims do not fetch them.
@@ -51,6 +53,8 @@ pub(in crate::postgres) struct MessageRow<'a> {
     deliver_at: Option<i64>,
     expires_at: Option<i64>,
     too_old_at: i64,
+    ordering_key: Option<&'a str>,
+    extras: Option<String>,
 }
 
 impl MessageRow<'_> {
@@ -77,13 +81,13 @@ pub(in crate::postgres) fn bind(query: PgQuery, rows: &[MessageRow<'_>]) -> PgQu
         .bind(array(rows, |row| row.deliver_at))
         .bind(array(rows, |row| row.expires_at))
         .bind(array(rows, |row| row.too_old_at))
+        .bind(array(rows, |row| row.ordering_key))
+        .bind(array(rows, |row| row.extras.as_deref()))
 }
 
 impl<'a> From<&'a NewMessage> for MessageRow<'a> {
     fn from(message: &'a NewMessage) -> Self {
         let NewMessage {
-            ordering_key: _,
-            extras: _,
             id,
             sender,
             target,
@@ -98,6 +102,8 @@ impl<'a> From<&'a NewMessage> for MessageRow<'a> {
             too_old_at,
             max_retries,
             traceparent,
+            ordering_key,
+            extras,
             // These have tables of their own.
             idempotency: _,
             hold: _,
@@ -117,6 +123,8 @@ impl<'a> From<&'a NewMessage> for MessageRow<'a> {
             deliver_at: deliver_at.map(Timestamp::as_millis),
             expires_at: expires_at.map(Timestamp::as_millis),
             too_old_at: too_old_at.as_millis(),
+            ordering_key: ordering_key.as_deref(),
+            extras: extras.as_deref().map(Extras::to_json),
         }
     }
 }
@@ -142,8 +150,6 @@ impl<'a> From<&'a StoredMessage> for MessageRow<'a> {
             hold: _,
         } = stored;
         let Message {
-            ordering_key: _,
-            extras: _,
             id,
             sender,
             target,
@@ -155,6 +161,8 @@ impl<'a> From<&'a StoredMessage> for MessageRow<'a> {
             expires_at,
             max_retries,
             traceparent,
+            ordering_key,
+            extras,
         } = message;
         Self {
             id: id.0,
@@ -171,6 +179,8 @@ impl<'a> From<&'a StoredMessage> for MessageRow<'a> {
             deliver_at: deliver_at.map(Timestamp::as_millis),
             expires_at: expires_at.map(Timestamp::as_millis),
             too_old_at: too_old_at.as_millis(),
+            ordering_key: ordering_key.as_deref(),
+            extras: extras.as_deref().map(Extras::to_json),
         }
     }
 }
@@ -185,8 +195,6 @@ pub(in crate::postgres) fn select_list() -> String {
 pub(in crate::postgres) fn read(row: &PgRow) -> Result<Message, PgError> {
     let max_retries: Option<i16> = row::get(row, "max_retries")?;
     Ok(Message {
-        ordering_key: None,
-        extras: None,
         id: row::message_id(row, "id")?,
         sender: row::service(row, "sender_service")?,
         target: row::service(row, "target_service")?,
@@ -198,5 +206,7 @@ pub(in crate::postgres) fn read(row: &PgRow) -> Result<Message, PgError> {
         expires_at: row::optional_time(row, "expires_at")?,
         max_retries: max_retries.and_then(|retries| u8::try_from(retries).ok()),
         traceparent: row::text(row, "traceparent")?,
+        ordering_key: row::text(row, "ordering_key")?,
+        extras: row::extras(row, "extras")?,
     })
 }

@@ -57,7 +57,19 @@ impl DeliveryQueue for WaitingQueue {
             self.queue.claim(vec![FreeSlots { count: 0, ..want.clone() }], deadline).await?;
             self.wait_for_arrival(&want.target, deadline).await;
         }
-        self.queue.claim(wants, deadline).await
+        let mut claimed = self.queue.claim(wants.clone(), deadline).await?;
+        // The id of a message that has ended meanwhile may have passed for one that is still in transit.
+        for want in wants {
+            let count = |claimed: &[Claimed]| {
+                claimed.iter().filter(|one| one.message.target == want.target).count() as u32
+            };
+            while count(&claimed) < want.count && self.claimable(&want.target).await > 0 {
+                self.wait_for_arrival(&want.target, deadline).await;
+                let rest = FreeSlots { count: want.count - count(&claimed), ..want.clone() };
+                claimed.extend(self.queue.claim(vec![rest], deadline).await?);
+            }
+        }
+        Ok(claimed)
     }
 
     async fn claim_untried(

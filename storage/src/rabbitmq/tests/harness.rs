@@ -124,6 +124,7 @@ impl Hub {
             ids: ids.clone(),
             metrics: registry.clone(),
             services: Arc::new(Vec::new),
+            is_bypassed: Arc::new(|target| target.as_str() == "puller"),
         };
         let broker = options.build(ports).unwrap();
         let slots = Arc::new(TestSlots::default());

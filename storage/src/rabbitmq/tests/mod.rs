@@ -3,6 +3,7 @@
 mod conformance;
 mod faults;
 mod harness;
+mod leases;
 mod limits;
 mod lock;
 mod publishing;

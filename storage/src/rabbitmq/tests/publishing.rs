@@ -20,7 +20,7 @@ async fn claim(hub: &Hub, target: &str, count: u32) -> Vec<hub_core::port::Claim
 }
 
 /// Claims one message as soon as it has arrived.
-async fn claim_one(hub: &Hub, target: &str) -> hub_core::port::Claimed {
+pub(super) async fn claim_one(hub: &Hub, target: &str) -> hub_core::port::Claimed {
     let end = deadline();
     loop {
         if let Some(one) = claim(hub, target, 1).await.pop() {

@@ -23,9 +23,9 @@ use crate::sqlite::{Export, RepairReport, SqliteMachine, database, record, repai
 async fn a_flipped_byte_is_noticed_or_harmless() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
-    apply(&mut machine, 1..=40).await;
-    assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(40)));
-    let wanted = existing_messages(&machine, 1..=40).await.unwrap();
+    apply(&mut machine, 1..=80).await;
+    assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(80)));
+    let wanted = existing_messages(&machine, 1..=80).await.unwrap();
     close(machine).await;
     let intact = std::fs::read(folder.path().join("messages-0.db")).unwrap();
     let pointer = std::fs::read(folder.path().join("current")).unwrap();
@@ -38,7 +38,7 @@ async fn a_flipped_byte_is_noticed_or_harmless() {
         std::fs::write(other.path().join("messages-0.db"), damaged).unwrap();
         std::fs::write(other.path().join("current"), &pointer).unwrap();
         let read = match open(other.path()).await {
-            Ok(machine) if machine.applied() == mark(40) => existing_messages(&machine, 1..=40).await,
+            Ok(machine) if machine.applied() == mark(80) => existing_messages(&machine, 1..=80).await,
             Ok(machine) => panic!("byte {at}: applied {:?}", machine.applied()),
             Err(error) => Err(error),
         };
@@ -281,6 +281,29 @@ async fn a_repair_makes_damaged_rows_of_open_messages_again() {
     let now = Timestamp::from_millis(NOW + 1);
     let replies = machine.apply(vec![Entry { index: 6, term: 1, now, commands }], mark(6)).await.unwrap();
     assert!(matches!(&replies[0][0], Reply::Claimed(granted) if granted.len() == 5), "{replies:?}");
+}
+
+#[tokio::test]
+async fn a_repair_keeps_the_order_of_a_key_and_its_one_head() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    let mut entries: Vec<_> = (1..=3).map(entry).collect();
+    entries.iter_mut().flat_map(items).for_each(|item| item.message.ordering_key = Some("key".into()));
+    machine.apply(entries, mark(3)).await.unwrap();
+    close(machine).await;
+    for (number, damage) in [(1, "place = 99"), (2, "own_due = NULL"), (3, "ordering_key = 'other'")] {
+        change(
+            folder.path(),
+            &format!("UPDATE deliveries SET {damage} WHERE id = x'{}'", id(number).0.simple()),
+        )
+        .await;
+        assert_eq!(repair(folder.path(), true).await.unwrap().rebuilt, [id(number)], "{damage}");
+        let machine = open(folder.path()).await.unwrap();
+        let page = machine.reader().list_key(&"target".parse().unwrap(), "key", None, 9).await.unwrap();
+        let found: Vec<_> = page.items.iter().map(|record| (record.message.id, record.is_behind())).collect();
+        assert_eq!(found, [(id(1), false), (id(2), true), (id(3), true)], "{damage}");
+        close(machine).await;
+    }
 }
 
 #[tokio::test]

@@ -184,6 +184,11 @@ impl Node {
         NewMessage { content, ..plain_message(id, service("sender"), service(target), now) }
     }
 
+    /// A message to `target` with an ordering key.
+    pub(crate) fn keyed_message(&self, key: &str) -> NewMessage {
+        NewMessage { ordering_key: Some(key.into()), ..self.message("target") }
+    }
+
     pub(crate) async fn accept(&self, message: NewMessage) -> Result<Accepted, StoreError> {
         self.accept_within(message, Duration::from_secs(60)).await
     }

@@ -8,6 +8,7 @@ mod conformance;
 mod faults;
 mod harness;
 mod multi_node;
+mod ordering;
 mod partitions;
 mod proxy;
 mod resource_limits;

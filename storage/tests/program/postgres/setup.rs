@@ -7,6 +7,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
 use super::harness::{Node, TestDatabase, deadline, wait_until};
+use super::ordering::deliver_head;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_hubs_may_migrate_at_once() {
@@ -173,6 +174,26 @@ async fn a_user_that_cannot_create_partitions_causes_a_warning_at_once() {
     // The remedy that the warning names.
     prepare(&db.secret(), deadline()).await.unwrap();
     assert!(probe(&unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
+}
+
+/// Leaves the tables as version 0.2 created them.
+const DROP_V0_3: &str = "DROP FUNCTION hub_put_behind, hub_mark_key CASCADE; DROP TABLE key_marks; DROP SEQUENCE key_places; \
+    ALTER TABLE messages DROP ordering_key CASCADE, DROP extras; ALTER TABLE held DROP ordering_key; \
+    ALTER TABLE deliveries DROP ordering_key CASCADE, DROP place, DROP own_due CASCADE";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_cannot_add_columns_is_told_to_migrate_and_needs_no_new_grant() {
+    let db = TestDatabase::migrated().await;
+    db.sql(DROP_V0_3).await;
+    let unprivileged = unprivileged_user(&db).await;
+    let error = prepare(&unprivileged.secret(), deadline()).await.unwrap_err();
+    assert!(error.is_permanent() && error.to_string().contains("message-hub migrate"), "{error}");
+
+    prepare(&db.secret(), deadline()).await.unwrap();
+    prepare(&unprivileged.secret(), deadline()).await.unwrap();
+    let node = Node::start(&unprivileged.url, 1);
+    deliver_head(&node, node.accept(node.keyed_message("key")).await.unwrap().id).await;
+    node.stop().await;
 }
 
 /// Two authorities, and a certificate that the first one signed.

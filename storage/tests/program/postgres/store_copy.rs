@@ -29,6 +29,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::harness::{LEASE, Node, TestDatabase, deadline, service, wait_until};
+use super::ordering::deliver_head;
 use super::proxy::Proxy;
 
 const NODE: NodeId = NodeId(7);
@@ -307,6 +308,37 @@ async fn every_field_of_a_message_is_copied() {
 
     let node = Node::start_with(&db.url, 9, clock.clone(), |_| {});
     check_every_field(&node.store, &node.store, &sent, deadline()).await.unwrap();
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_keeps_its_order_and_new_messages_join_its_end() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = TestDatabase::with_manual_clock().await;
+    let clock = Arc::default();
+    let embedded = EmbeddedStore::open(folder.path(), &clock).await;
+    let mut ids = Vec::new();
+    for _ in 0..3 {
+        ids.push(
+            embedded
+                .send(NewMessage { ordering_key: Some("key".into()), ..embedded.message("target") })
+                .await,
+        );
+    }
+    // The oldest message moves to the end.
+    embedded.attempt("target", SettleOutcome::Dead(DeadReason::Rejected), AttemptOutcome::Rejected).await;
+    embedded.store.replay(ids[0], deadline()).await.unwrap();
+    ids.rotate_left(1);
+    embedded.claim("target").await;
+    embedded.close().await;
+
+    db.set_clock(clock.now()).await;
+    run(folder.path(), &db.url, &clock, |_| {}).await.unwrap();
+    let node = Node::start_with(&db.url, 9, clock.clone(), |_| {});
+    ids.push(node.accept(node.keyed_message("key")).await.unwrap().id);
+    for id in ids {
+        deliver_head(&node, id).await;
+    }
     node.stop().await;
 }
 
