@@ -8,6 +8,8 @@ pub mod consumers;
 mod dead_letter_log;
 pub mod delivery;
 #[cfg(test)]
+mod embedded_store;
+#[cfg(test)]
 mod fake_control;
 pub mod fan_out;
 pub mod health_checker;

@@ -147,3 +147,50 @@ impl Worker for Poller {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::poll;
+    use hub_core::port::{BacklogLimits, MessageStore};
+
+    use super::*;
+    use crate::worker::embedded_store::EmbeddedStore;
+
+    #[tokio::test]
+    async fn every_waiter_of_a_message_hears_of_its_end_and_one_that_leaves_is_forgotten() {
+        let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+        let (watcher, _) = Watcher::new(embedded.store.clone(), embedded.clock.clone());
+        let [id, other] = ["a", "b"].map(|target| embedded.message(target).id);
+        let mut waiters = [id, id, id, other].map(|id| watcher.ended(id));
+        for waiter in &mut waiters {
+            assert!(poll!(waiter).is_pending());
+        }
+        let [first, second, leaving, mut unrelated] = waiters;
+        drop(leaving);
+        watcher.on_ended(&[id]);
+        assert!(poll!(first).is_ready() && poll!(second).is_ready());
+        assert!(poll!(&mut unrelated).is_pending());
+        drop(unrelated);
+        assert!(watcher.watched.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_poll_finds_an_end_that_the_store_did_not_report_and_waits_for_a_message_that_is_missing() {
+        let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+        let (watcher, poller) = Watcher::new(embedded.store.clone(), embedded.clock.clone());
+        let cancelled = embedded.accept(embedded.message("target")).await;
+        let mut open = pin!(watcher.ended(embedded.accept(embedded.message("target")).await));
+        let mut missing = pin!(watcher.ended(embedded.message("target").id));
+        assert!(poll!(&mut open).is_pending() && poll!(&mut missing).is_pending());
+        embedded.store.cancel(cancelled, embedded.deadline()).await.unwrap();
+
+        let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
+        #[expect(clippy::disallowed_methods, reason = "the test is the lifecycle")]
+        let polling = tokio::spawn(poller.run(tokens));
+        tokio::time::timeout(Duration::from_secs(60), watcher.ended(cancelled)).await.unwrap();
+        assert!(poll!(open).is_pending() && poll!(missing).is_pending());
+        polling.abort();
+    }
+}

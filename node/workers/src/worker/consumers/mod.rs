@@ -1,5 +1,7 @@
 //! Serves consumers: leases messages to those that pull, and settles acks and nacks by the rules of their service.
 
+#[cfg(test)]
+mod tests;
 mod waiting;
 
 use std::sync::Arc;

@@ -41,7 +41,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn register(registry: &Registry, labels: usize) -> Result<Self, prometheus::Error> {
+    pub(in crate::worker) fn register(registry: &Registry, labels: usize) -> Result<Self, prometheus::Error> {
         let metrics = Self {
             deliveries: IntCounterVec::new(
                 Opts::new("hub_deliveries_total", "Delivery attempts, by target and outcome"),

@@ -35,8 +35,7 @@ pub(super) struct BatchRunner<'a> {
 
 /// Whether the publications of a topic may be fanned out.
 fn is_active(state: &State, topic: &ServiceName) -> bool {
-    state.restore_hold.is_none()
-        && state.services.get(topic).is_some_and(|topic| topic.is_topic() && !topic.paused)
+    state.restore_hold.is_none() && state.topic(topic).is_some_and(|topic| !topic.paused)
 }
 
 impl BatchRunner<'_> {

@@ -81,9 +81,7 @@ pub struct DueTopics {
 impl DueTopics {
     /// Notes that a target may have a due message. Ignores those that are no topics.
     pub fn on_due(&self, target: &ServiceName) {
-        if !(self.is_delivering)()
-            || !self.registry.borrow().services.get(target).is_some_and(|service| service.is_topic())
-        {
+        if !(self.is_delivering)() || self.registry.borrow().topic(target).is_none() {
             return;
         }
         let mut topics = self.topics.lock();

@@ -1,6 +1,8 @@
 //! What a target receives, and how each of its responses ends an attempt.
 
+use hub_core::control::Formats;
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
+use hub_core::message::{Attempt, Extras};
 use hub_core::registry::Secret;
 use hub_core::time::Timestamp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -116,7 +118,7 @@ async fn each_answer_has_its_end() {
 }
 
 #[tokio::test]
-async fn work_that_a_target_puts_off_is_tried_again() {
+async fn a_deferral_is_a_retry_until_the_upgrade_is_finished() {
     let defers = |number| {
         if number == 0 { Action::With(202, "hub-defer", "600".to_owned()) } else { Action::Status(202) }
     };
@@ -129,6 +131,93 @@ async fn work_that_a_target_puts_off_is_tried_again() {
     assert_eq!(first.attempt.as_ref().unwrap().outcome, AttemptOutcome::Failed);
     assert!(first.error.as_ref().unwrap().contains("Hub-Defer"));
     assert_eq!((row.ends.len(), target.requests().len()), (2, 2));
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn a_deferral_passes_the_claim_to_the_consumer_and_frees_the_slot() {
+    let target = Target::start(|_| Action::With(202, "hub-defer", "600".to_owned())).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.registry.send_modify(|state| state.formats = Formats::V0_3);
+    harness.register(service("combat", &[&target.url]));
+    let sent_at = harness.clock.now();
+    let id = harness.send(harness.message("combat"));
+    harness.queue.wait("the deferral", |rows| rows.iter().any(|row| !row.ends.is_empty())).await;
+    let end = harness.queue.row(id).ends.remove(0);
+    assert!(
+        matches!(end.outcome, SettleOutcome::Extend { until } if until.since(sent_at).as_secs() >= 600),
+        "{end:?}"
+    );
+    assert!(end.urgent && end.attempt.is_none(), "{end:?}");
+    assert_eq!(harness.metric("hub_consumer_leases_total"), 1.0);
+    harness.finish().await;
+}
+
+/// Delivers a message with `keep_reply` to a target that writes these parts of a response, with a pause between two.
+async fn attempt_with_reply(parts: Vec<Vec<u8>>) -> Attempt {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut server = tokio::task::JoinSet::new();
+    server.spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_exact(&mut [0; 64]).await.unwrap();
+        for part in parts {
+            stream.write_all(&part).await.unwrap();
+            // Longer than a delivery without a reply waits for a body.
+            tokio::time::sleep(Duration::from_millis(1_200)).await;
+        }
+    });
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("oracle", &[&url]));
+    let id = harness.send(Message { extras: Some(Extras::keeping_reply()), ..harness.message("oracle") });
+    harness.queue.wait("the attempt", |rows| rows.iter().any(|row| !row.ends.is_empty())).await;
+    let end = harness.queue.row(id).ends.remove(0);
+    assert!(end.urgent);
+    harness.finish().await;
+    end.attempt.unwrap()
+}
+
+#[tokio::test]
+async fn a_reply_is_kept_whole_or_not_at_all() {
+    let head = |status: u16, length: usize| {
+        format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n").into_bytes()
+    };
+    let whole = |status, body: &[u8]| vec![[&head(status, body.len()), body].concat()];
+    let longest = "a".repeat(65_536);
+    let cut = (AttemptOutcome::Delivered, Some("reply_cut"), None);
+    let cases = [
+        (whole(200, longest.as_bytes()), (AttemptOutcome::Delivered, None, Some(longest.as_str()))),
+        (whole(422, longest.as_bytes()), (AttemptOutcome::Rejected, None, Some(longest.as_str()))),
+        (whole(500, longest.as_bytes()), (AttemptOutcome::Failed, None, longest.get(..1_024))),
+        (vec![head(200, 4), b"slow".to_vec()], (AttemptOutcome::Delivered, None, Some("slow"))),
+        (whole(200, b""), (AttemptOutcome::Delivered, None, None)),
+        (whole(200, format!("{longest}a").as_bytes()), cut),
+        (whole(200, b"a\0b"), cut),
+        (whole(200, b"\xff"), cut),
+        (vec![[head(200, 99), b"half".to_vec()].concat()], cut),
+    ];
+    let checks = cases.into_iter().enumerate().map(async |(number, (parts, expected))| {
+        let attempt = attempt_with_reply(parts).await;
+        let found = (attempt.outcome, attempt.error_class.as_deref(), attempt.response.as_deref());
+        assert!(found == expected, "case {number}: {:?}", (found.0, found.1, found.2.map(str::len)));
+    });
+    futures::future::join_all(checks).await;
+}
+
+#[tokio::test]
+async fn a_message_with_more_retries_than_it_may_have_becomes_a_dead_letter_without_a_call() {
+    let target = Target::start(|_| Action::With(503, "retry-after", "2".to_owned())).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("combat", &[&target.url]));
+    let id = harness.send(harness.message("combat"));
+    harness.wait_status(id, Status::Retrying).await;
+    harness.change("combat", |service| service.retry.max_retries = Some(0));
+    let row = harness.wait_status(id, Status::DeadLetter).await;
+    assert_eq!(
+        (&row.ends[1].outcome, &row.ends[1].attempt),
+        (&SettleOutcome::Dead(DeadReason::Exhausted), &None)
+    );
+    assert_eq!(target.requests().len(), 1);
     harness.finish().await;
 }
 

@@ -1,0 +1,198 @@
+//! Consumers, over the embedded store.
+
+use std::future::{pending, ready};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use hub_core::control::{RestoreHold, State};
+use hub_core::id::MessageId;
+use hub_core::message::Status;
+use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, StoreListener};
+use hub_storage::sqlite::Command;
+use hub_storage::suite::SequentialIds;
+use tokio::sync::watch;
+
+use super::*;
+use crate::worker::delivery::tests::service;
+use crate::worker::embedded_store::{EmbeddedStore, Fault};
+
+const LEASE: Duration = Duration::from_secs(30);
+
+struct Listener(Arc<WaitingConsumers>);
+
+impl StoreListener for Listener {
+    fn on_due(&self, target: &ServiceName) {
+        self.0.on_due(target);
+    }
+
+    fn on_ended(&self, _: &[MessageId]) {}
+}
+
+/// The service `printer` pulls, and allows three retries.
+struct Harness {
+    embedded: EmbeddedStore,
+    registry: watch::Sender<State>,
+    manager: ConsumerManager,
+}
+
+impl Harness {
+    async fn new() -> Self {
+        let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+        let registry = watch::Sender::new(State::default());
+        let metrics = prometheus::Registry::new();
+        let ports = Ports {
+            queue: embedded.store.clone(),
+            registry: registry.subscribe(),
+            max_retries: 12.into(),
+            clock: embedded.clock.clone(),
+            ids: Arc::new(SequentialIds::default()),
+            metrics: Arc::new(Metrics::register(&metrics, 10).unwrap()),
+        };
+        let (manager, _) = ports.build(&metrics).unwrap();
+        embedded.store.listen(Arc::new(Listener(manager.waiting())));
+        let harness = Self { embedded, registry, manager };
+        harness.register(|_| {});
+        harness
+    }
+
+    fn register(&self, change: impl FnOnce(&mut Service)) {
+        let mut printer = service("printer", &[]);
+        printer.delivery.mode = DeliveryMode::Pull;
+        change(&mut printer);
+        self.registry
+            .send_modify(|state| drop(state.services.insert(printer.name.clone(), Arc::new(printer))));
+    }
+
+    async fn send(&self) -> MessageId {
+        self.embedded.accept(self.embedded.message("printer")).await
+    }
+
+    async fn receive_until(&self, wait: BoxFuture<'_, ()>) -> Result<Vec<Claimed>, StoreError> {
+        self.manager
+            .receive(Receive {
+                target: "printer".parse().unwrap(),
+                count: 1,
+                lease: LEASE,
+                timeout: LEASE,
+                wait,
+            })
+            .await
+    }
+
+    /// The id and the attempt of a message that is due now.
+    async fn receive(&self) -> Option<(MessageId, u32)> {
+        let leased = self.receive_until(Box::pin(ready(()))).await.unwrap().pop();
+        leased.map(|one| (one.message.id, one.claim.attempt))
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_that_always_dies_leads_to_a_dead_letter_and_holds_up_no_other_message() {
+    let harness = Harness::new().await;
+    let id = harness.send().await;
+    for attempt in 1..=4 {
+        assert_eq!(harness.receive().await, Some((id, attempt)));
+        harness.embedded.clock.advance(LEASE);
+    }
+    let next = harness.send().await;
+    assert_eq!(harness.receive().await, Some((next, 1)));
+    let record = harness.embedded.record(id).await;
+    assert_eq!((record.status, record.dead_reason.as_deref()), (Status::DeadLetter, Some("exhausted")));
+    assert_eq!(record.attempts.len(), 4);
+}
+
+#[tokio::test]
+async fn a_take_with_an_unknown_outcome_is_not_repeated_and_its_lease_expires() {
+    let harness = Harness::new().await;
+    let ids = [harness.send().await, harness.send().await];
+    harness
+        .embedded
+        .log
+        .set_faults(|command| matches!(command, Command::Take { .. }).then_some(Fault::ReplyLost));
+    let received = harness.receive_until(Box::pin(ready(()))).await;
+    assert!(matches!(received, Err(StoreError::Unknown(_))), "{received:?}");
+    assert_eq!(harness.embedded.record(ids[0]).await.status, Status::Delivering);
+    assert_eq!(harness.embedded.record(ids[1]).await.status, Status::Pending);
+
+    harness.embedded.log.set_faults(|_| None);
+    harness.embedded.clock.advance(LEASE);
+    assert_eq!(harness.receive().await, Some((ids[0], 2)));
+}
+
+#[tokio::test]
+async fn a_pause_a_restore_hold_and_the_mode_push_give_no_messages() {
+    let harness = Harness::new().await;
+    let id = harness.send().await;
+    harness.register(|printer| printer.paused = true);
+    assert_eq!(harness.receive().await, None);
+    harness.register(|printer| printer.delivery.mode = DeliveryMode::Push);
+    assert_eq!(harness.receive().await, None);
+    harness.register(|_| {});
+    harness.registry.send_modify(|state| {
+        state.restore_hold = Some(RestoreHold { backup_at: hub_core::time::Timestamp::from_millis(1) })
+    });
+    assert_eq!(harness.receive().await, None);
+    harness.registry.send_modify(|state| state.restore_hold = None);
+    assert_eq!(harness.receive().await, Some((id, 1)));
+}
+
+#[tokio::test]
+async fn an_idle_consumer_writes_nothing() {
+    let harness = Harness::new().await;
+    let id = harness.send().await;
+    assert_eq!(harness.receive().await, Some((id, 1)));
+    let written = harness.embedded.log.written.load(Ordering::SeqCst);
+    assert_eq!(harness.receive().await, None);
+    assert_eq!(harness.embedded.log.written.load(Ordering::SeqCst), written);
+}
+
+#[tokio::test]
+async fn new_messages_wake_all_waiting_consumers_without_polling() {
+    let harness = Harness::new().await;
+    let consumers = join_all((0..3).map(|_| harness.receive_until(Box::pin(pending()))));
+    let messages: Vec<_> = (0..3).map(|_| harness.embedded.message("printer")).collect();
+    let mut sent: Vec<_> = messages.iter().map(|message| message.id).collect();
+    let send = async {
+        tokio::task::yield_now().await;
+        let store = &harness.embedded.store;
+        store.accept(messages, AcceptMode::Atomic, harness.embedded.deadline()).await
+    };
+    let (received, accepted) =
+        tokio::time::timeout(LEASE, async { tokio::join!(consumers, send) }).await.unwrap();
+    accepted.unwrap();
+    for one in received.into_iter().flat_map(Result::unwrap) {
+        sent.retain(|id| *id != one.message.id);
+    }
+    assert_eq!(sent, []);
+}
+
+#[tokio::test]
+async fn the_poll_wakes_a_consumer_for_a_retry_that_becomes_due() {
+    let harness = Harness::new().await;
+    let Harness { embedded, manager, .. } = &harness;
+    let id = harness.send().await;
+    harness.receive().await.unwrap();
+    let summary = embedded
+        .store
+        .statuses(&[id], Consistency::Stale, embedded.deadline())
+        .await
+        .unwrap()
+        .remove(0)
+        .unwrap();
+    let lease = ConsumerLease::find(id, &summary, 1).unwrap();
+    let nack = Nack { delay: Some(LEASE), ..Nack::default() };
+    let outcome = manager.nack(lease, &summary, nack, embedded.deadline()).await.unwrap();
+    assert_eq!(outcome, Some(SettleOutcome::RetryAt { at: embedded.clock.now().plus(LEASE), counted: true }));
+
+    // The wait is first polled after the consumer has found nothing.
+    let pass_time = async {
+        embedded.clock.advance(LEASE);
+        tokio::time::sleep(LEASE).await;
+    };
+    let received = tokio::select! {
+        received = harness.receive_until(Box::pin(pass_time)) => received.unwrap(),
+        () = manager.waiting.poll(&*embedded.store) => Vec::new(),
+    };
+    assert_eq!(received.iter().map(|one| one.claim.attempt).collect::<Vec<_>>(), [2]);
+}
