@@ -1,5 +1,6 @@
 //! Explains a failed attempt to a reader who does not know the hub, and says what to do about it.
 
+use hub_types::id::NodeId;
 use hub_types::message::{MessageStatus, MessageView};
 use serde::Serialize;
 
@@ -39,6 +40,7 @@ pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
     }
     let (cause, step, cure) = match last.http_status {
         Some(status) => diagnose_status(status),
+        None if NodeId(last.node) == NodeId::CONSUMER => diagnose_consumer(&last.outcome)?,
         None => diagnose_error_class(last.error_class.as_deref()?)?,
     };
     let status = last.http_status.map(|status| format!(" (it answered {status})")).unwrap_or_default();
@@ -90,6 +92,20 @@ const fn diagnose_status(status: u16) -> Diagnosis {
             Remedy::Service,
         ),
     }
+}
+
+/// For a consumer that has pulled or deferred the message.
+fn diagnose_consumer(outcome: &str) -> Option<Diagnosis> {
+    Some(match outcome {
+        "rejected" => diagnose_status(422),
+        "failed" => diagnose_status(500),
+        "no_answer" => (
+            "let its lease on the message expire without an ack",
+            "Check whether the consumer crashes, or must extend its lease.",
+            Remedy::Service,
+        ),
+        _ => return None,
+    })
 }
 
 fn diagnose_error_class(class: &str) -> Option<Diagnosis> {

@@ -48,6 +48,7 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         .route("/ui/dead-letters.csv", get(export::dead_letters))
         .route("/ui/services", get(handler(pages::services::list)))
         .route("/ui/services/{name}", get(handler(pages::services::detail)))
+        .route("/ui/topics", get(handler(pages::topics::list)))
         .route("/ui/breakers", get(handler(pages::breakers::page)))
         .route("/ui/transactions", get(handler(pages::transactions::list)))
         .route("/ui/transactions/{id}", get(handler(pages::transactions::detail)))

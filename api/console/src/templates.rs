@@ -23,6 +23,7 @@ const FILES: &[(&str, &str)] = files![
     "service.html",
     "services.html",
     "sign_in.html",
+    "topics.html",
     "transaction.html",
     "transactions.html",
 ];

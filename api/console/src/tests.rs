@@ -143,8 +143,7 @@ fn menu(text: &str) -> String {
 
 #[test]
 fn the_menu_lists_what_the_token_opens() {
-    let all =
-        "Overview, Messages, Dead letters, Services, Circuit breakers, Transactions, Cluster, Audit log, API";
+    let all = "Overview, Messages, Dead letters, Services, Topics, Circuit breakers, Transactions, Cluster, Audit log, API";
     assert_eq!(menu(&page(api("/api/v1/other", Value::Null), "/ui/nowhere")), all);
     let of = |service, scopes: &[&str]| {
         // This page cannot be opened, and keeps the menu.
@@ -155,7 +154,7 @@ fn the_menu_lists_what_the_token_opens() {
     assert_eq!(of(Some("ada"), &["messages:send", "messages:read"]), "Messages, Dead letters, API");
     assert_eq!(of(None, &["messages:read"]), "API", "the token has no messages of its own");
     assert_eq!(of(None, &["messages:track"]), "Messages, Dead letters, API");
-    assert_eq!(of(None, &["services:read"]), "Overview, Services, Circuit breakers, Cluster, API");
+    assert_eq!(of(None, &["services:read"]), "Overview, Services, Topics, Circuit breakers, Cluster, API");
 }
 
 #[test]

@@ -19,12 +19,13 @@ use crate::request::PageRequest;
 use crate::shell::quoted;
 
 /// The parameters of the API that the page offers, with the flags of the command line.
-pub(crate) const FILTER: [(&str, &str); 5] = [
+pub(crate) const FILTER: [(&str, &str); 6] = [
     ("status", "--status"),
     ("target_service", "--target"),
     ("sender_service", "--sender"),
     ("message_type", "--type"),
     ("correlation_id", "--correlation-id"),
+    ("ordering_key", "--ordering-key"),
 ];
 
 /// The list.

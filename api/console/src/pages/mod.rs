@@ -8,6 +8,7 @@ pub(crate) mod messages;
 pub(crate) mod overview;
 pub(crate) mod search;
 pub(crate) mod services;
+pub(crate) mod topics;
 pub(crate) mod transactions;
 
 use minijinja::{Value, context};

@@ -29,7 +29,7 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     Ok(Page { command, ..page })
 }
 
-/// One service. It may get messages although it is not registered.
+/// One service or topic. It may get messages although it is not registered.
 pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     let name = request.last_segment();
     let part = path_segment(&name);
@@ -51,12 +51,19 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     )?;
     bulk::mark_disjoint(&mut groups);
     let failed = last_failed_message(&request, &recent).await?;
+    let topic = if hidden || service["delivery"]["mode"] == "topic" {
+        request.get_optional(&format!("/api/v1/topics/{part}")).await?
+    } else {
+        Json::Null
+    };
+    let noun = if topic.is_null() { "services" } else { "topics" };
     Ok(Page {
         template: "service.html",
         title: name.clone(),
         data: context! {
             service => Value::from_serialize(&service),
             hidden,
+            topic => Value::from_serialize(topic),
             health => Value::from_serialize(health),
             backlog => Value::from_serialize(backlog),
             breaker => Value::from_serialize(breaker),
@@ -69,7 +76,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             name,
             part,
         },
-        command: format!("message-hub services get {}", quoted(&name)),
+        command: format!("message-hub {noun} get {}", quoted(&name)),
         api_path,
     })
 }
