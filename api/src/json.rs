@@ -14,6 +14,9 @@ use serde_json::value::RawValue;
 use self::shape::{MAX_FIELDS, as_str, type_name};
 use crate::problem::Problem;
 
+/// The strings of an array.
+pub type Texts<'a> = Vec<Cow<'a, str>>;
+
 /// The body as text.
 ///
 /// # Errors
@@ -194,6 +197,20 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         })
     }
 
+    /// Takes an object whose values are arrays of at most `max` strings.
+    pub fn text_lists(&mut self, name: &str, max: usize) -> Option<Vec<(Cow<'a, str>, Texts<'a>)>> {
+        self.object(name, |mut inner| {
+            let names: Vec<_> = inner.fields.iter().map(|(name, _)| name.clone()).collect();
+            names
+                .into_iter()
+                .map(|name| {
+                    let texts = inner.texts(&name, max).unwrap_or_default();
+                    (name, texts)
+                })
+                .collect()
+        })
+    }
+
     /// Takes a value of a type that serde reads; `what` describes it in errors.
     pub fn typed<T: DeserializeOwned>(&mut self, name: &str, what: &str) -> Option<T> {
         let value = self.value(name)?;
@@ -255,7 +272,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes an array of strings.
-    pub fn texts(&mut self, name: &str, max: usize) -> Option<Vec<Cow<'a, str>>> {
+    pub fn texts(&mut self, name: &str, max: usize) -> Option<Texts<'a>> {
         self.array(name, max, |item, path, errors| {
             let text = as_str(item);
             if text.is_none() {

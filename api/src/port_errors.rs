@@ -8,6 +8,8 @@ use hub_core::control::Refusal;
 use hub_core::error::{FieldError, code};
 use hub_core::job::MAX_RUNNING;
 use hub_core::port::{AcceptRefusal, BacklogBound, ClusterError, ProposeError, ReadError, StoreError};
+use hub_core::registry::DeliveryMode;
+use hub_core::topic::MAX_SUBSCRIBERS;
 use hub_core::transaction::{self, MAX_PARTICIPANT_METADATA_TOTAL};
 
 use crate::problem::Problem;
@@ -145,6 +147,21 @@ impl From<Refusal> for Problem {
                 let detail = "this would undo an operator's decision, which needs the scope cluster:admin";
                 Self::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin)
             }
+            Refusal::WrongMode(DeliveryMode::Topic) => {
+                Self::new(code::WRONG_MODE, "this name belongs to a topic, not to a service")
+            }
+            Refusal::WrongMode(mode) => Self::new(
+                code::WRONG_MODE,
+                format!("this name belongs to a service with the mode `{}`", mode.as_str()),
+            ),
+            Refusal::NoTopic => Self::new(code::NO_TOPIC, "no topic has this name"),
+            Refusal::NoSubscription => {
+                Self::new(code::NO_SUBSCRIPTION, "the service has no subscription to this topic")
+            }
+            Refusal::TooManySubscribers => Self::new(
+                code::TOO_MANY_SUBSCRIBERS,
+                format!("the topic has {MAX_SUBSCRIBERS} subscribers, the limit"),
+            ),
             Refusal::IdentityTaken | Refusal::Breaker(_) => {
                 tracing::error!("an API request was refused as if it came from a node");
                 Self::internal()

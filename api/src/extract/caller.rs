@@ -98,6 +98,14 @@ impl Caller {
         Err(foreign_service_problem(&self.0, "receives", service, Scope::MessagesAdmin))
     }
 
+    /// Requires the right to change the subscriptions of `service`.
+    pub(crate) fn require_subscriber(&self, service: &ServiceName) -> Result<(), Problem> {
+        if self.0.may_subscribe(service) {
+            return Ok(());
+        }
+        Err(foreign_service_problem(&self.0, "subscribes", service, Scope::ClusterAdmin))
+    }
+
     /// Whether the caller may see the state of every message.
     pub(crate) fn can_see_all(&self) -> bool {
         self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)

@@ -3,7 +3,7 @@
 use hub_core::delivery::{AttemptOutcome, DeadReason};
 use hub_core::outlier::CooldownCause;
 use hub_core::port::{CheckStatus, Group, Role};
-use hub_core::registry::{KeyFormat, PauseCause};
+use hub_core::registry::{DeliveryMode, KeyFormat, PauseCause};
 use hub_core::transaction::{self, BranchState, Call};
 use hub_core::{job, message};
 
@@ -62,6 +62,8 @@ pub(super) const ALL: &[StringEnum] = &[
                     "DeadLetterView",
                     "HeldView",
                     "JobFilter",
+                    "LeaseView",
+                    "MessageOutcomeView",
                     "MessageView",
                     "TestView",
                 ],
@@ -77,7 +79,7 @@ pub(super) const ALL: &[StringEnum] = &[
     ),
     string_enum(
         "ErrorClass",
-        "Why a target gave no answer, or `retry_after` if it answered and asked for a pause.",
+        "Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.",
         &[
             "name_not_found",
             "connect",
@@ -89,6 +91,7 @@ pub(super) const ALL: &[StringEnum] = &[
             "local",
             "lease_expired",
             "retry_after",
+            "reply_cut",
         ],
         &[("error_class", &["AttemptView"])],
     ),
@@ -129,6 +132,10 @@ pub(super) const ALL: &[StringEnum] = &[
             "retry",
             "turn",
             "replay",
+            "ack",
+            "consumer",
+            "ordering_key",
+            "fan_out",
         ],
         &[("reason", &["WaitingFor"])],
     ),
@@ -210,8 +217,8 @@ pub(super) const ALL: &[StringEnum] = &[
     string_enum(
         "DeliveryMode",
         "How a service gets its messages.",
-        &["push"],
-        &[("mode", &["DeliveryInput", "DeliveryView"])],
+        all!(DeliveryMode: Push, Pull, Topic),
+        &[("mode", &["DeliveryInput", "DeliveryView", "HealthSummary"])],
     ),
     string_enum(
         "KeyForm",

@@ -37,6 +37,7 @@ const UPDATE: &str = "UPDATE_OPENAPI";
     tags(
         (name = "messages", description = "Send messages and track their delivery."),
         (name = "consumers", description = "Pull messages, and end those that were pulled or deferred."),
+        (name = "topics", description = "Topics, and the services that subscribe to them."),
         (name = "dead letters", description = "Messages that the hub gave up on."),
         (name = "services", description = "The services that get messages, and their instances."),
         (name = "circuit breakers", description = "Which targets get no deliveries at the moment, and why."),

@@ -59,7 +59,7 @@ const CONTROL_WRITE: &[Code] =
 /// Changes of one message.
 const MESSAGE: &[Code] = &[code::NO_MESSAGE, code::MESSAGE_CONFLICT];
 /// Changes of a breaker.
-const BREAKER: &[Code] = &[code::NO_SERVICE, code::BREAKER_EPOCH];
+const BREAKER: &[Code] = &[code::NO_SERVICE, code::BREAKER_EPOCH, code::WRONG_MODE];
 /// Problems when looking up a transaction.
 const TRANSACTION: &[Code] = &[
     code::NO_TRANSACTION,
@@ -78,12 +78,23 @@ const SENDERS: &[Scope] = &[Scope::MessagesSend, Scope::MessagesAdmin];
 const READERS: &[Scope] = &[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin];
 const CONSUMERS: &[Scope] = &[Scope::MessagesReceive, Scope::MessagesAdmin];
 const MESSAGE_OPERATORS: &[Scope] = &[Scope::MessagesAdmin];
-const REGISTRATION: &[Code] = &[code::REVISION, code::URL_REFUSED, code::REGISTRY_FULL, code::BREAKER_CONFIG];
+const REGISTRATION: &[Code] = &[
+    code::REVISION,
+    code::URL_REFUSED,
+    code::REGISTRY_FULL,
+    code::BREAKER_CONFIG,
+    code::WRONG_MODE,
+    code::BRANCHES_OPEN,
+];
 /// Changes of a service that can be guarded with its revision.
-const GUARDED: &[Code] = &[code::NO_SERVICE, code::NODE_BEHIND, code::REVISION];
+const GUARDED: &[Code] = &[code::NO_SERVICE, code::NODE_BEHIND, code::REVISION, code::WRONG_MODE];
 const REMOVAL: &[Code] = &[code::BACKLOG_LEFT, code::BRANCHES_OPEN];
 const OWNERS: &[Scope] = &[Scope::ServicesRegister, Scope::ClusterAdmin];
 const VIEWERS: &[Scope] = &[Scope::ServicesRead, Scope::ClusterAdmin];
+const TOPIC_VIEWERS: &[Scope] =
+    &[Scope::ServicesRead, Scope::TopicsManage, Scope::TopicsSubscribe, Scope::ClusterAdmin];
+const TOPIC_MANAGERS: &[Scope] = &[Scope::TopicsManage, Scope::ClusterAdmin];
+const SUBSCRIBERS: &[Scope] = &[Scope::TopicsSubscribe, Scope::ClusterAdmin];
 const BREAKER_VIEWERS: &[Scope] = &[Scope::ServicesRead, Scope::BreakersAdmin, Scope::ClusterAdmin];
 const BREAKER_OPERATORS: &[Scope] = &[Scope::BreakersAdmin];
 const COORDINATORS: &[Scope] = &[Scope::Transactions, Scope::ClusterAdmin];
@@ -129,7 +140,12 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "setInstanceMaintenance" => (Some(OWNERS), &[BODY, CONTROL_WRITE, GUARDED, &[code::NO_INSTANCE]]),
         "testService" => (
             Some(OWNERS),
-            &[NO_BODY, STORE_WRITE, CONTROL, &[code::NO_SERVICE, code::NO_MESSAGE, code::BACKLOG_FULL]],
+            &[
+                NO_BODY,
+                STORE_WRITE,
+                CONTROL,
+                &[code::NO_SERVICE, code::NO_MESSAGE, code::BACKLOG_FULL, code::WRONG_MODE],
+            ],
         ),
         "getService" | "getServiceRoutes" | "getServiceHealth" => {
             (Some(VIEWERS), &[CONTROL, &[code::NO_SERVICE]])
@@ -216,9 +232,28 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "rollBackTransaction" => {
             (Some(COORDINATORS), &[NO_BODY, CONTROL_WRITE, TRANSACTION, &[code::COMMITTED]])
         }
-        _ => return None,
+        _ => return topic_spec(operation),
     };
     Some(OperationSpec { scopes, codes })
+}
+
+fn topic_spec(operation: &str) -> Option<OperationSpec> {
+    const NAMES: &[Code] = &[code::NO_TOPIC, code::NO_SERVICE];
+    let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
+        "listTopics" => (TOPIC_VIEWERS, &[CONTROL]),
+        "getTopic" => (TOPIC_VIEWERS, &[CONTROL, &[code::NO_TOPIC]]),
+        "createTopic" => {
+            (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::WRONG_MODE, code::REGISTRY_FULL]])
+        }
+        "deleteTopic" => (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_TOPIC]]),
+        "subscribe" => (
+            SUBSCRIBERS,
+            &[BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::WRONG_MODE, code::TOO_MANY_SUBSCRIBERS]],
+        ),
+        "unsubscribe" => (SUBSCRIBERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::NO_SUBSCRIPTION]]),
+        _ => return None,
+    };
+    Some(OperationSpec { scopes: Some(scopes), codes })
 }
 
 /// Completes every operation, and returns the ids of those without a spec.

@@ -127,6 +127,12 @@ const ALL: [Webhook; 7] = [
         responses: &[
             ("2XX", "Taken: the message is delivered.", None),
             (
+                "202",
+                "With the header `Hub-Defer: SECONDS` (1 to 43200): you hold a lease for that long, and end it with `ack` or \
+                     `nack`. Without the header, the message is delivered.",
+                None,
+            ),
+            (
                 "400",
                 "Refused: the message becomes a dead letter. So do 413, 415 and 422. List a code in `retry.retry_on` to get \
                      the message again.",

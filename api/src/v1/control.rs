@@ -79,6 +79,13 @@ pub(crate) fn set_revision_headers(
     }
 }
 
+/// The response to the change with this log index.
+pub(crate) fn change_response(hub: &Hub, index: u64, response: impl IntoResponse) -> Response {
+    let mut response = response.into_response();
+    set_revision_headers(hub, response.headers_mut(), index, Consistency::Linearizable);
+    response
+}
+
 /// Sets `ETag` to the revision, epoch or version of what is shown.
 pub(crate) fn set_etag(headers: &mut HeaderMap, revision: u64) {
     if let Ok(revision) = HeaderValue::from_str(&format!("\"{revision}\"")) {

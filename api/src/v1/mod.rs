@@ -13,6 +13,7 @@ pub mod overview;
 mod page;
 pub mod service;
 pub(crate) mod session;
+mod topic;
 pub mod transaction;
 mod transaction_lookup;
 pub(crate) mod watch;
@@ -34,6 +35,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(dead_letter::routes())
         .merge(job::routes())
         .merge(service::routes())
+        .merge(topic::routes())
         .merge(circuit_breaker::routes())
         .merge(transaction::routes())
         .merge(audit::routes())

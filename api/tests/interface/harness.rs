@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use hub_api::auth::{Access, Grant, KeySet, Requirements, Verifier, issue};
 use hub_api::{Hub, Options, Ports, router};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Reply};
+use hub_core::control::{Command, Formats, Reply};
 use hub_core::id::{NodeId, RequestId};
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
@@ -179,6 +179,25 @@ impl TestResponse {
 impl Harness {
     pub fn new() -> Self {
         Self::with(|_| {})
+    }
+
+    /// A cluster that writes the newest formats, with the pushed service `stock`, the pull service `printer` and the topic
+    /// `orders`.
+    pub async fn with_all_modes(change: impl FnOnce(&mut Options)) -> Self {
+        let harness = Self::with(change);
+        harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::NEWEST));
+        harness.register("stock").await;
+        let printer = json!({"name": "printer", "delivery": {"mode": "pull"}});
+        harness.call(Call::post("/api/v1/services/register").admin().json(&printer)).await.expect(201);
+        harness.call(Call::put("/api/v1/topics/orders").admin()).await.expect(201);
+        harness
+    }
+
+    /// Sends a message from `shop` with these further fields.
+    pub async fn send(&self, query: &str, fields: Value) -> TestResponse {
+        let mut body = json!({"sender_service": "shop", "message_type": "t", "content": 1});
+        body.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        self.call(Call::post(&format!("/api/v1/messages{query}")).admin().json(&body)).await
     }
 
     /// A node joins the cluster, or starts again. The first is node 1.

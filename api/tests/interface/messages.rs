@@ -173,17 +173,6 @@ async fn all_bad_fields_are_named() {
 }
 
 #[tokio::test]
-async fn what_is_not_built_is_refused() {
-    let rig = harness().await;
-    for field in ["ordering_key", "topic"] {
-        let call = Call::post(SEND).admin().json(&with(field, json!("x")));
-        let response = rig.call(call).await.expect(422).rejected(code::NOT_BUILT);
-        assert_eq!(response.pointers(), [format!("/{field}")]);
-    }
-    assert!(rig.fakes.store.taken.lock().is_empty());
-}
-
-#[tokio::test]
 async fn preferences_that_are_not_honoured_change_nothing() {
     let rig = harness().await;
     let call = Call::post(SEND).admin().header("prefer", "wait=5, respond-async").json(&message());

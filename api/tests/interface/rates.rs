@@ -32,7 +32,7 @@ async fn harness(caller: u32, target: u32) -> Harness {
 }
 
 impl Harness {
-    async fn send(&self, caller: &str, target: &str) -> TestResponse {
+    async fn send_to(&self, caller: &str, target: &str) -> TestResponse {
         let token = token(caller, &[Scope::MessagesSend]);
         self.call(Call::post(SEND).token(&token).json(&message(target))).await
     }
@@ -61,7 +61,7 @@ fn codes(response: &TestResponse) -> Vec<String> {
 #[tokio::test]
 async fn without_limits_nobody_is_asked() {
     let rig = harness(0, 0).await;
-    let response = rig.send("shop", "stock").await.expect(202);
+    let response = rig.send_to("shop", "stock").await.expect(202);
     assert_eq!((response.header("ratelimit"), response.header("ratelimit-policy")), (None, None));
     rig.batch("", &[("stock", 3)]).await.expect(200);
     assert!(rig.fakes.cache.requests.lock().is_empty());
@@ -70,12 +70,12 @@ async fn without_limits_nobody_is_asked() {
 #[tokio::test]
 async fn a_caller_that_sends_too_fast_is_told_when_to_come_back() {
     let rig = harness(2, 0).await;
-    let first = rig.send("shop", "stock").await.expect(202);
+    let first = rig.send_to("shop", "stock").await.expect(202);
     assert_eq!(first.header("ratelimit-policy"), Some(r#""caller";q=2;w=1"#));
     assert_eq!(first.header("ratelimit"), Some(r#""caller";r=1;t=1"#));
     assert_eq!(first.header("retry-after"), None);
-    rig.send("shop", "story").await.expect(202);
-    let refused = rig.send("shop", "stock").await.expect(429).rejected(code::RATE_LIMITED);
+    rig.send_to("shop", "story").await.expect(202);
+    let refused = rig.send_to("shop", "stock").await.expect(429).rejected(code::RATE_LIMITED);
     assert_eq!(refused.header("ratelimit"), Some(r#""caller";r=0;t=1"#));
     assert_eq!(refused.header("retry-after"), Some("1"));
     assert_eq!(refused.json()["retry_after_ms"], 500);
@@ -83,10 +83,10 @@ async fn a_caller_that_sends_too_fast_is_told_when_to_come_back() {
         "this caller sends too fast: the whole cluster allows 2 messages in 1 s, and this node has 0 left";
     assert_eq!(refused.json()["detail"], detail);
     assert_eq!(refused.json()["violated-policies"], json!(["caller"]));
-    rig.send("other", "stock").await.expect(202);
+    rig.send_to("other", "stock").await.expect(202);
     assert_eq!(rig.stored_count(), 3, "what was refused did not reach the store");
     rig.advance_time(500);
-    rig.send("shop", "stock").await.expect(202);
+    rig.send_to("shop", "stock").await.expect(202);
     let metrics = rig.raw(Call::get("/metrics")).await.text();
     assert!(metrics.contains(r#"hub_messages_rate_limited_total{limit="caller"} 1"#), "{metrics}");
 }
@@ -94,22 +94,22 @@ async fn a_caller_that_sends_too_fast_is_told_when_to_come_back() {
 #[tokio::test]
 async fn a_target_is_spared_whoever_sends() {
     let rig = harness(10, 2).await;
-    rig.send("shop", "stock").await.expect(202);
-    let second = rig.send("other", "stock").await.expect(202);
+    rig.send_to("shop", "stock").await.expect(202);
+    let second = rig.send_to("other", "stock").await.expect(202);
     let policy = r#""caller";q=10;w=1, "target";q=2;w=1"#;
     assert_eq!(second.header("ratelimit-policy"), Some(policy));
     assert_eq!(second.header("ratelimit"), Some(r#""caller";r=9;t=1, "target";r=0;t=1"#));
-    let refused = rig.send("shop", "stock").await.expect(429).rejected(code::RATE_LIMITED);
+    let refused = rig.send_to("shop", "stock").await.expect(429).rejected(code::RATE_LIMITED);
     assert_eq!(refused.json()["violated-policies"], json!(["target"]));
     assert_eq!(refused.header("ratelimit"), Some(r#""caller";r=9;t=1, "target";r=0;t=1"#), "costs nothing");
-    rig.send("shop", "story").await.expect(202);
+    rig.send_to("shop", "story").await.expect(202);
 }
 
 #[tokio::test]
 async fn what_is_refused_for_itself_costs_nothing_and_a_repeat_costs_one() {
     let rig = harness(2, 0).await;
     for _ in 0..5 {
-        rig.send("shop", "nobody").await.expect(404);
+        rig.send_to("shop", "nobody").await.expect(404);
     }
     let token = token("shop", &[Scope::MessagesSend]);
     let call = || {
@@ -136,7 +136,7 @@ async fn a_batch_of_n_costs_n() {
 #[tokio::test]
 async fn in_a_batch_a_target_refuses_its_own_messages() {
     let rig = harness(9, 3).await;
-    rig.send("shop", "story").await.expect(202);
+    rig.send_to("shop", "story").await.expect(202);
     let response = rig.batch("", &[("stock", 2), ("story", 3), ("stock", 1)]).await.expect(200);
     assert_eq!(codes(&response), ["ok", "ok", "HUB-1210", "HUB-1210", "HUB-1210", "ok"]);
     assert_eq!(response.json()["results"][2]["retry_after_ms"], 334);
@@ -147,7 +147,7 @@ async fn in_a_batch_a_target_refuses_its_own_messages() {
 #[tokio::test]
 async fn an_atomic_batch_is_refused_whole_and_costs_nothing() {
     let rig = harness(9, 3).await;
-    rig.send("shop", "story").await.expect(202);
+    rig.send_to("shop", "story").await.expect(202);
     let refused = rig.batch("?atomic=true", &[("stock", 3), ("story", 3)]).await.expect(429);
     assert_eq!(refused.header("ratelimit"), Some(r#""caller";r=8;t=1, "target";r=2;t=1"#));
     rig.batch("?atomic=true", &[("stock", 1), ("nobody", 1)]).await.expect(422);
@@ -171,7 +171,7 @@ async fn nothing_is_refused_while_rates_cannot_be_counted() {
     let rig = harness(1, 1).await;
     rig.fakes.cache.down.store(true, Ordering::SeqCst);
     for _ in 0..3 {
-        rig.send("shop", "stock").await.expect(202);
+        rig.send_to("shop", "stock").await.expect(202);
     }
 }
 
@@ -180,7 +180,7 @@ async fn a_failing_store_is_told_with_what_is_left() {
     let rig = harness(2, 0).await;
     *rig.fakes.store.fault.lock() =
         Some(|| StoreError::Unavailable { reason: "gone".to_owned(), retryable: true });
-    let response = rig.send("shop", "stock").await.expect(503);
+    let response = rig.send_to("shop", "stock").await.expect(503);
     assert_eq!(response.header("ratelimit"), Some(r#""caller";r=1;t=1"#));
 }
 
@@ -193,7 +193,7 @@ fn end(record: &mut Record) {
 async fn a_message_that_has_come_to_its_end_is_shown_without_the_store() {
     let rig = harness(0, 0).await;
     *rig.fakes.store.on_accept.lock() = Some(end);
-    let sent = rig.send("shop", "stock").await.expect(202);
+    let sent = rig.send_to("shop", "stock").await.expect(202);
     let path = sent.header("location").unwrap().to_owned();
     let show = async |service: &str| {
         let token = token(service, &[Scope::MessagesRead]);
@@ -219,14 +219,14 @@ async fn what_may_change_or_is_about_to_go_is_not_kept() {
     let harness = Harness::with(|options| options.retention = Duration::from_secs(30));
     harness.register("stock").await;
     let kept = || harness.fakes.cache.kept.lock().values().map(|(_, time)| *time).collect::<Vec<_>>();
-    let pending = harness.send("shop", "stock").await.expect(202);
+    let pending = harness.send_to("shop", "stock").await.expect(202);
     harness.call(Call::get(pending.header("location").unwrap()).admin()).await.expect(200);
     assert!(kept().is_empty());
     *harness.fakes.store.on_accept.lock() = Some(|record| {
         end(record);
         record.processed_at = Some(Timestamp::from_millis(NOW_MS - 20_000));
     });
-    let old = harness.send("shop", "stock").await.expect(202);
+    let old = harness.send_to("shop", "stock").await.expect(202);
     harness.call(Call::get(old.header("location").unwrap()).admin()).await.expect(200);
     assert_eq!(kept(), [Duration::from_secs(10)], "not longer than the store keeps it");
 }

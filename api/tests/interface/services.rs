@@ -130,7 +130,7 @@ async fn every_mistake_is_named() {
 #[tokio::test]
 async fn what_is_not_built_is_refused() {
     let harness = Harness::new();
-    let body = json!({"name": "a", "url": "http://a.test", "delivery": {"mode": "pull"}});
+    let body = json!({"name": "a", "url": "http://a.test", "delivery": {"mode": "amqp"}});
     let response = register(&harness, body).await.expect(422).rejected(code::NOT_BUILT);
     assert_eq!(response.pointers(), ["/delivery/mode"]);
 }
@@ -228,7 +228,7 @@ async fn lists_pages_and_filters() {
         health["items"][2],
         json!({
             "service": "c", "status": "critical", "protected": true, "paused": false, "checked": true, "available": 1,
-            "total": 1
+            "total": 1, "mode": "push"
         })
     );
     let health = harness.call(Call::get(&format!("{SERVICES}/c/health")).admin()).await.expect(200).json();

@@ -17,13 +17,18 @@ pub use client::Client;
 pub use cluster::{ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
 pub use download::Download;
 pub use error::Error;
+pub use hub_types::consumer::{
+    AckBatchInput, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
+};
 pub use hub_types::id::MessageId;
 pub use hub_types::message::{
-    AcceptedView, AttemptView, MessagePage, MessageStatus, MessageView, WaitingFor,
+    AcceptedView, AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageStatus, MessageView,
+    ReplyView, WaitingFor,
 };
 pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::resend::ResendKind;
 pub use hub_types::time::Timestamp;
+pub use hub_types::topic::{SubscriptionInput, SubscriptionView, TopicPage, TopicView};
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};
 pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};

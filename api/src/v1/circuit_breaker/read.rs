@@ -68,11 +68,11 @@ pub(super) async fn list(
     let control_read = read(&hub, consistency).await?;
     let state = &control_read.state;
     let now = hub.clock.now();
-    // Every registered service has a breaker, even if it has never changed.
+    // Every service that is pushed to has a breaker, even if it has never changed.
     let (items, next_cursor) = page.page(state, |service| {
         let record = record(state, &service.name);
         let fits = wanted_state.is_none_or(|wanted_state| StateView::from(record.state()) == wanted_state);
-        fits.then(|| BreakerView::new(&service.name, &record, state, now))
+        (fits && service.is_pushed()).then(|| BreakerView::new(&service.name, &record, state, now))
     });
     Ok(control_read.respond(&hub, Json(BreakerPage { items, next_cursor })))
 }

@@ -13,7 +13,7 @@ use hub_core::access::Scope;
 use hub_core::id::MessageId;
 use hub_core::message::{MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
-use hub_types::message::{AcceptedView, OutcomeView};
+use hub_types::message::{AcceptedView, MessageOutcomeView};
 use serde::Serialize;
 
 use super::read::wait_for_end;
@@ -57,7 +57,7 @@ const BODY_SLACK: usize = 64 << 10;
     responses((
         status = 200,
         description = "With `wait`: the message has ended, or is a dead letter.",
-        body = OutcomeView,
+        body = MessageOutcomeView,
         headers(
             ("Location" = String, description = "Path of the message."),
             ("Idempotent-Replayed" = Option<String>, description = "`true` when an earlier request with the same key had sent it."),

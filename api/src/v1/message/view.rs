@@ -9,7 +9,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Page, Record, Status};
 use hub_core::port::Consistency;
 use hub_core::topic::copies_of;
-use hub_types::message::{AttemptView, CopyView, MessagePage, MessageView, OutcomeView, WaitingFor};
+use hub_types::message::{AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageView, WaitingFor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
@@ -85,8 +85,8 @@ fn copy_view((subscriber, id): (ServiceName, MessageId)) -> CopyView {
 }
 
 /// What became of a message, for its sender.
-pub(super) fn outcome_view(record: &Record) -> OutcomeView {
-    OutcomeView {
+pub(super) fn outcome_view(record: &Record) -> MessageOutcomeView {
+    MessageOutcomeView {
         id: record.message.id,
         status: record.status.into(),
         created_at: record.message.created_at,

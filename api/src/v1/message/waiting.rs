@@ -65,9 +65,7 @@ pub(super) fn waiting_for(
 fn delivering(record: &Record, state: &State) -> WaitingFor {
     let name = &record.message.target;
     match record.holder {
-        Some(ClaimHolder { node: NodeId::CONSUMER, until })
-            if state.services.get(name).is_some_and(|service| service.is_topic()) =>
-        {
+        Some(ClaimHolder { node: NodeId::CONSUMER, until }) if state.topic(name).is_some() => {
             WaitingFor::new("fan_out", "the hub is storing a copy for each subscriber").until(Some(until))
         }
         Some(ClaimHolder { node: NodeId::CONSUMER, until }) => {

@@ -316,11 +316,14 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
 }
 
 /// Messages that failed and will be tried again. `last` is one of them.
-pub(super) fn retries_finding(backlog: &Backlog, last: &message::Record) -> Finding {
+pub(super) fn retries_finding(backlog: &Backlog, last: &message::Record, state: &State) -> Finding {
     let name = &last.message.target;
     let why = last.error_message.as_deref().unwrap_or("no answer");
     let explanation = format!("deliveries to {name} fail and are tried again: {why}");
-    let finding = Finding::new("retry", Severity::Warning, explanation, &format!("services test {name}"));
+    let is_pushed = state.services.get(name).is_none_or(|service| service.is_pushed());
+    let command =
+        if is_pushed { format!("services test {name}") } else { format!("messages get {}", last.message.id) };
+    let finding = Finding::new("retry", Severity::Warning, explanation, &command);
     let finding = Finding { until: last.retry_at, ..finding };
     finding.service(name, backlog.depth, Some(last.message.created_at))
 }

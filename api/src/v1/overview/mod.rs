@@ -192,7 +192,8 @@ async fn retry_findings(
         let filter =
             Filter { target: Some(name.clone()), status: Some(Status::Retrying), ..Filter::default() };
         match hub.store_call(hub.deadline(), hub.store.list(&filter, None, 1)).await {
-            Ok(page) => retries.extend(page.items.first().map(|last| retries_finding(backlog, last))),
+            Ok(page) => retries
+                .extend(page.items.first().map(|last| retries_finding(backlog, last, &hub.view.current()))),
             Err(error) => {
                 tracing::debug!(%error, "the overview lacks messages that are tried again");
                 break;

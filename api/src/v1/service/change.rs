@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, Registration, Reply, ServiceChange};
-use hub_core::error::{FieldError, code};
+use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
@@ -28,7 +28,9 @@ use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
-use crate::v1::control::{ChangeRequest, ChangeResult, set_etag, set_revision_headers, submit};
+use crate::v1::control::{
+    ChangeRequest, ChangeResult, change_response, set_etag, set_revision_headers, submit,
+};
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
 const MAX_BODY: usize = 1 << 20;
@@ -77,7 +79,9 @@ pub(super) async fn register(
     let mut parsed = parse::registration(&body.bytes, generate_secret(&hub), breakers, &hub.urls)?;
     change.caller.require_owner(&parsed.registration.name)?;
     merge_with_registered(&hub, &mut parsed, expected == Some(IfMatch::Any)).await?;
-    check_formats(&hub, &parsed.registration).await?;
+    if let Some((formats, field)) = parsed.registration.required_formats() {
+        hub.require_formats(formats, field, hub.deadline()).await?;
+    }
     add_preconditions(&hub, &mut parsed.registration, expected.as_ref(), only_new).await?;
     let name = parsed.registration.name.clone();
     let instances: Vec<_> = parsed.registration.instances.iter().map(|(id, ..)| id.clone()).collect();
@@ -193,7 +197,8 @@ async fn merge_with_registered(
         return Ok(());
     }
     let state = hub.read_control(true, hub.deadline()).await?;
-    let old = state.services.get(&registration.name);
+    // The state machine refuses a service with the name of a topic.
+    let old = state.services.get(&registration.name).filter(|old| !old.is_topic());
     if must_exist && old.is_none() {
         let detail =
             format!("`If-Match: *` asks for a service {} that is registered already", registration.name);
@@ -233,16 +238,6 @@ fn keep_settings(registration: &mut Registration, old: &Service) {
     };
 }
 
-/// Refuses settings that nodes of the previous version could not read, as long as there may be such nodes.
-async fn check_formats(hub: &Hub, registration: &Registration) -> Result<(), Problem> {
-    match registration.needs_v0_2() {
-        Some(field) if !hub.writes_formats(Formats::V0_2, hub.deadline()).await? => {
-            Err(Problem::fields(vec![FieldError::invalid(field, Formats::V0_2.upgrade_required_message())]))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Sets the headers for the service's revision and the log index of the change.
 pub(super) fn set_change_headers(hub: &Hub, response: &mut Response, service: &Service, index: u64) {
     set_revision_headers(hub, response.headers_mut(), index, Consistency::Linearizable);
@@ -250,7 +245,7 @@ pub(super) fn set_change_headers(hub: &Hub, response: &mut Response, service: &S
 }
 
 /// A signing secret: `whsec_` and base64 of 32 random bytes.
-pub(super) fn generate_secret(hub: &Hub) -> Arc<str> {
+pub(crate) fn generate_secret(hub: &Hub) -> Arc<str> {
     use base64::Engine as _;
     let mut bytes = [0; 32];
     hub.ids.fill_secret(&mut bytes);
@@ -298,7 +293,7 @@ pub(super) async fn deregister(
     }
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let changed = request.remove(force).await?;
-    Ok(removed_response(&hub, changed.index))
+    Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
 }
 
 /// Reads `If-Match`, and refuses a query and a body, for changes of a service that need only a path.
@@ -368,7 +363,7 @@ pub(super) async fn deregister_instance(
     let removal = ServiceChange::DeregisterInstance { instance: instance_id(&id)? };
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let changed = request.apply("service.remove_instance", removal).await?;
-    Ok(removed_response(&hub, changed.index))
+    Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
 }
 
 /// The service of a path, if the caller may change it.
@@ -382,12 +377,6 @@ pub(super) fn authorized_service(change: &ChangeRequest, name: &str) -> Result<S
 /// The id of an instance in a path. No instance has an invalid id.
 pub(super) fn instance_id(text: &str) -> Result<InstanceId, Problem> {
     text.parse().map_err(|_| Problem::new(code::NO_INSTANCE, "no instance can have this id"))
-}
-
-fn removed_response(hub: &Hub, index: u64) -> Response {
-    let mut response = StatusCode::NO_CONTENT.into_response();
-    set_revision_headers(hub, response.headers_mut(), index, Consistency::Linearizable);
-    response
 }
 
 #[cfg(test)]

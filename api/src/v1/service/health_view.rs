@@ -18,7 +18,7 @@ use super::last_checks::LastChecks;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ServiceStatus {
-    /// Every instance that is not under maintenance is passing.
+    /// Every instance that is not under maintenance is passing. So are topics, and services that pull.
     Passing,
     /// Some instance is busy or critical, but not all are critical.
     Warning,
@@ -32,6 +32,9 @@ impl ServiceStatus {
     /// Derives the status from the instances. If they are not checked, only the circuit breaker knows whether they work.
     #[must_use]
     pub fn of(service: &Service, state: &control::State) -> Self {
+        if !service.is_pushed() {
+            return Self::Passing;
+        }
         let is_checked = service.health_check.kind != CheckKind::None;
         match Self::of_instances(service) {
             Self::Passing if !is_checked => {
@@ -259,6 +262,9 @@ pub struct HealthSummary {
     /// Why; absent if they are not, or if an older version did not write it down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<ServicePause>,
+    /// How it gets its messages. Only with `push` does it have instances.
+    #[schema(value_type = String)]
+    pub mode: &'static str,
     /// Whether its instances are checked. If not, only the circuit breaker shows whether they work.
     pub checked: bool,
     /// Instances that may get deliveries.
@@ -275,6 +281,7 @@ impl From<(&Service, &control::State)> for HealthSummary {
             protected: service.is_protected(),
             paused: service.paused,
             pause: service.pause.as_ref().map(ServicePause::from),
+            mode: service.delivery.mode.as_str(),
             checked: service.health_check.kind != CheckKind::None,
             available: service.deliverable().count(),
             total: service.instances.len(),

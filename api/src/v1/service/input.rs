@@ -75,7 +75,8 @@ pub struct InstanceInput {
 /// How messages are delivered.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct DeliveryInput {
-    /// `push`, the only one in this version.
+    /// `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health
+    /// check, breaker or rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<String>,
     /// Appended to the instance's URL; default `/messages`.

@@ -11,7 +11,8 @@ use hub_core::error::{FieldError, code};
 use hub_core::hash::StableHash;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{
-    CheckKind, DeliverySettings, HealthCheck, KeyFormat, MAX_INSTANCES, TargetUrl, check_registration,
+    CheckKind, DeliveryMode, DeliverySettings, HealthCheck, KeyFormat, MAX_INSTANCES, TargetUrl,
+    check_registration,
 };
 use serde_json::value::RawValue;
 
@@ -52,6 +53,8 @@ pub(super) fn registration(
         errors.extend(check_registration(registration).into_iter().map(|error| {
             if error.pointer.starts_with("/breaker/") {
                 circuit_breaker::with_api_field_name(error)
+            } else if *is_short_form && error.pointer == "/instances" {
+                FieldError { pointer: "/url".to_owned(), ..error }
             } else {
                 error
             }
@@ -168,10 +171,15 @@ fn instance_id(url: &str) -> Result<InstanceId, String> {
 
 fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
     let defaults = DeliverySettings::default();
+    let mut mode = DeliveryMode::Push;
     match reader.text("mode").as_deref() {
         None | Some("push") => {}
-        Some("pull" | "amqp") => reader.unsupported_value("mode"),
-        Some(_) => reader.invalid("mode", "must be \"push\""),
+        Some("pull") => mode = DeliveryMode::Pull,
+        Some("topic") => {
+            reader.invalid("mode", "must be \"push\" or \"pull\": `PUT /topics/{name}` creates a topic")
+        }
+        Some("amqp") => reader.unsupported_value("mode"),
+        Some(_) => reader.invalid("mode", "must be \"push\" or \"pull\""),
     }
     reject_unsupported(&mut reader, &["exchange", "routing_key"]);
     let idempotency_key = match reader.text("idempotency_key").as_deref() {
@@ -183,7 +191,7 @@ fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
         }
     };
     let settings = DeliverySettings {
-        mode: hub_core::registry::DeliveryMode::Push,
+        mode,
         path: reader.text("path").map_or(defaults.path, arc),
         timeout_ms: bounded_number(&mut reader, "timeout_ms", 100, 300_000).unwrap_or(defaults.timeout_ms),
         max_concurrency: bounded_number(&mut reader, "max_concurrency", 1, 200)
@@ -294,10 +302,9 @@ mod tests {
     #[test]
     fn what_belongs_to_a_later_version_is_refused_as_such() {
         for (more, pointers) in [
-            (r#""delivery": {"mode": "pull"}"#, &["/delivery/mode"][..]),
             (
                 r#""delivery": {"mode": "amqp", "exchange": "e", "routing_key": "k"}"#,
-                &["/delivery/mode", "/delivery/exchange", "/delivery/routing_key"],
+                &["/delivery/mode", "/delivery/exchange", "/delivery/routing_key"][..],
             ),
             (r#""ordering": {"on_dead_letter": "hold"}"#, &["/ordering"]),
         ] {

@@ -60,6 +60,13 @@ pub(super) async fn test(
     change.require_path_only(&hub, params, body).await?;
     let deadline = hub.deadline();
     let service = hub.target(&name, deadline).await?.ok_or_else(|| no_service(&name))?;
+    if !service.is_pushed() {
+        let detail = format!(
+            "{name} has the mode `{}`, so there is no instance to test",
+            service.delivery.mode.as_str()
+        );
+        return Err(Problem::new(code::WRONG_MODE, detail));
+    }
     let sender = change.caller.0.service.clone().unwrap_or_else(|| name.clone());
     let message = test_message(&hub, sender, &service, &trace)?;
     let id = message.id;

@@ -106,7 +106,7 @@ impl From<&Instance> for InstanceView {
 /// How messages are delivered.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeliveryView {
-    /// Always `push` in this version.
+    /// `push`, `pull`, or `topic` for a topic.
     #[schema(value_type = String)]
     pub mode: &'static str,
     /// Appended to the instance's URL.
@@ -192,7 +192,7 @@ impl ServiceView {
             protected: service.is_protected(),
             instances: service.instances.values().map(InstanceView::from).collect(),
             delivery: DeliveryView {
-                mode: "push",
+                mode: delivery.mode.as_str(),
                 path: delivery.path.to_string(),
                 timeout_ms: delivery.timeout_ms,
                 max_concurrency: delivery.max_concurrency,

@@ -132,7 +132,7 @@ fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) 
     })
 }
 
-/// Reports every participant that is not registered, or that needs a format that the cluster does not write yet. If this node
+/// Reports every participant that cannot be called, or that needs a format that the cluster does not write yet. If this node
 /// does not know a participant, it reads the registry afresh, once.
 pub(super) async fn check_participants(
     hub: &Hub,
@@ -140,12 +140,11 @@ pub(super) async fn check_participants(
     deadline: Instant,
     errors: &mut Vec<FieldError>,
 ) -> Result<(), Problem> {
-    let unknown = |state: &State| {
-        let unknown = participants.iter().filter(|(_, who)| !state.services.contains_key(&who.service));
-        unknown.map(|(index, who)| unregistered_participant(*index, who)).collect::<Vec<_>>()
+    let unfit = |state: &State| -> Vec<FieldError> {
+        participants.iter().filter_map(|(index, who)| check_participant(state, *index, who)).collect()
     };
-    if !unknown(&hub.view.current()).is_empty() {
-        errors.extend(unknown(&hub.read_control(true, deadline).await?));
+    if !unfit(&hub.view.current()).is_empty() {
+        errors.extend(unfit(&hub.read_control(true, deadline).await?));
     }
     let with_metadata = participants.iter().filter(|(_, who)| who.metadata.is_some());
     let too_early: Vec<FieldError> = with_metadata
@@ -162,10 +161,15 @@ pub(super) async fn check_participants(
     Ok(())
 }
 
-fn unregistered_participant(index: usize, who: &Participant) -> FieldError {
-    FieldError {
+fn check_participant(state: &State, index: usize, who: &Participant) -> Option<FieldError> {
+    let (code, why) = match state.services.get(&who.service) {
+        Some(service) if service.is_pushed() => return None,
+        Some(_) => (code::INVALID_FIELDS, "has no instances to call: a participant needs the mode `push`"),
+        None => (code::UNKNOWN_PARTICIPANT, "is not registered"),
+    };
+    Some(FieldError {
         pointer: format!("/participants/{index}/service"),
-        code: code::UNKNOWN_PARTICIPANT,
-        detail: format!("names {}, which is not registered", who.service),
-    }
+        code,
+        detail: format!("names {}, which {why}", who.service),
+    })
 }

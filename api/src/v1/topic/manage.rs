@@ -1,0 +1,86 @@
+//! Creating and deleting topics.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use hub_core::access::Scope;
+use hub_core::control::{Command, Registration, TopicCommand};
+use hub_core::error::code;
+use hub_core::registry::DeliveryMode;
+use hub_types::topic::TopicView;
+
+use super::read::topic_view;
+use super::{propose, topic_name};
+use crate::extract::Params;
+use crate::hub::Hub;
+use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::problem::Problem;
+use crate::v1::control::{ChangeRequest, change_response};
+use crate::v1::service::generate_secret;
+
+const MANAGERS: [Scope; 2] = [Scope::TopicsManage, Scope::ClusterAdmin];
+
+/// Create a topic
+///
+/// A repeat changes nothing. Topics and services share one set of names.
+#[utoipa::path(
+    put,
+    path = "/api/v1/topics/{name}",
+    operation_id = "createTopic",
+    tag = "topics",
+    params(("name" = String, Path, description = "The topic's name."), ReasonHeader, IdempotencyKeyHeader),
+    responses(
+        (status = 201, description = "Created.", body = TopicView),
+        (status = 200, description = "It exists already.", body = TopicView),
+    ),
+)]
+pub(super) async fn create(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(name): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    change.caller.require_any(&MANAGERS)?;
+    let topic = name.parse().map_err(|error| {
+        Problem::new(code::BAD_REQUEST, format!("in the path: the name of a topic {error}"))
+    })?;
+    change.require_path_only(&hub, params, body).await?;
+    let registration = Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub));
+    let changed =
+        propose(&hub, &change, "topic.create", name, Command::Register(Box::new(registration))).await?;
+    let index = changed.index;
+    let (topic, created, _) = changed.service()?;
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    Ok(change_response(&hub, index, (status, Json(topic_view(&topic, &hub.view.current())))))
+}
+
+/// Delete a topic
+///
+/// Its subscriptions end. Copies that exist are still delivered. Publications that were not fanned out wait until the topic is
+/// created again, or become dead letters.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/topics/{name}",
+    operation_id = "deleteTopic",
+    tag = "topics",
+    params(("name" = String, Path, description = "The topic's name."), ReasonHeader, IdempotencyKeyHeader),
+    responses((status = 204, description = "Deleted.")),
+)]
+pub(super) async fn delete(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(name): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    change.caller.require_any(&MANAGERS)?;
+    let command = Command::Topic(TopicCommand::Delete { topic: topic_name(&name)? });
+    change.require_path_only(&hub, params, body).await?;
+    let changed = propose(&hub, &change, "topic.delete", name, command).await?;
+    Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
+}

@@ -1,0 +1,124 @@
+//! Subscribing a service to a topic, and ending that.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use hub_core::access::Scope;
+use hub_core::control::{Command, Reply, TopicCommand};
+use hub_core::id::ServiceName;
+use hub_core::registry::check_subscription;
+use hub_core::topic::Subscription;
+use hub_types::topic::{SubscriptionInput, SubscriptionView};
+
+use super::read::subscription_view;
+use super::{propose, topic_name};
+use crate::extract::{Params, read_optional_body, reject_preconditions, service_name};
+use crate::hub::Hub;
+use crate::json;
+use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::problem::Problem;
+use crate::v1::control::{ChangeRequest, change_response};
+
+const MAX_BODY_BYTES: usize = 16 << 10;
+/// Most items in a list of a filter.
+const MAX_ITEMS: usize = 100;
+
+/// Subscribe a service to a topic
+///
+/// The service gets a copy of each later publication that passes the filters. Subscribing again replaces the filters. The
+/// subscription stays when the service registers again, and ends when it is removed.
+#[utoipa::path(
+    put,
+    path = "/api/v1/topics/{name}/subscriptions/{service}",
+    operation_id = "subscribe",
+    tag = "topics",
+    params(
+        ("name" = String, Path, description = "The topic's name."),
+        ("service" = String, Path, description = "The subscriber: a registered service."),
+        ReasonHeader,
+        IdempotencyKeyHeader,
+    ),
+    request_body = Option<SubscriptionInput>,
+    responses(
+        (status = 201, description = "Subscribed.", body = SubscriptionView),
+        (status = 200, description = "It was subscribed already, and has these filters now.", body = SubscriptionView),
+    ),
+)]
+pub(super) async fn subscribe(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path((topic, service)): Path<(String, String)>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    let service = authorized_subscriber(&change, &service)?;
+    let topic = topic_name(&topic)?;
+    params.finish()?;
+    reject_preconditions(&change.headers)?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
+    let subscription = Arc::new(parse(&body.bytes)?);
+    let view = subscription_view(&service, &subscription);
+    let resource = format!("{topic}/{service}");
+    let command = Command::Topic(TopicCommand::Subscribe { topic, service, subscription });
+    let changed = propose(&hub, &change, "topic.subscribe", resource, command).await?;
+    let status = if changed.reply == Reply::Changed(1) { StatusCode::CREATED } else { StatusCode::OK };
+    Ok(change_response(&hub, changed.index, (status, Json(view))))
+}
+
+/// End a subscription
+///
+/// Copies that exist are still delivered.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/topics/{name}/subscriptions/{service}",
+    operation_id = "unsubscribe",
+    tag = "topics",
+    params(
+        ("name" = String, Path, description = "The topic's name."),
+        ("service" = String, Path, description = "The subscriber."),
+        ReasonHeader,
+        IdempotencyKeyHeader,
+    ),
+    responses((status = 204, description = "Ended.")),
+)]
+pub(super) async fn unsubscribe(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path((topic, service)): Path<(String, String)>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    let service = authorized_subscriber(&change, &service)?;
+    let topic = topic_name(&topic)?;
+    change.require_path_only(&hub, params, body).await?;
+    let resource = format!("{topic}/{service}");
+    let command = Command::Topic(TopicCommand::Unsubscribe { topic, service });
+    let changed = propose(&hub, &change, "topic.unsubscribe", resource, command).await?;
+    Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
+}
+
+fn authorized_subscriber(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
+    change.caller.require_any(&[Scope::TopicsSubscribe, Scope::ClusterAdmin])?;
+    let service = service_name(name)?;
+    change.caller.require_subscriber(&service)?;
+    Ok(service)
+}
+
+fn parse(body: &[u8]) -> Result<Subscription, Problem> {
+    let shared = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(Arc::from).collect();
+    let subscription = json::read_valid(body, |reader| {
+        let message_types = shared(reader.texts("message_types", MAX_ITEMS).unwrap_or_default());
+        let lists = reader.text_lists("metadata", MAX_ITEMS).into_iter().flatten();
+        Subscription {
+            message_types,
+            metadata: lists.map(|(name, values)| (name.into(), shared(values))).collect(),
+        }
+    })?;
+    let errors = check_subscription(&subscription);
+    if errors.is_empty() { Ok(subscription) } else { Err(Problem::fields(errors)) }
+}

@@ -1,0 +1,97 @@
+//! Topics and subscriptions, and what the other calls make of a topic or a pull service.
+
+use hub_core::access::Scope;
+use hub_core::error::code;
+use serde_json::json;
+
+use crate::harness::{Call, Harness, token};
+
+const TOPIC: &str = "/api/v1/topics/orders";
+const SUBSCRIPTION: &str = "/api/v1/topics/orders/subscriptions/stock";
+
+#[tokio::test]
+async fn a_topic_shows_its_subscriptions_until_they_end() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let call = async |call: Call| harness.call(call.admin()).await;
+    call(Call::put(SUBSCRIPTION)).await.expect(201);
+    let mut filters = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}});
+    call(Call::put(SUBSCRIPTION).json(&filters)).await.expect(200);
+    filters["service"] = "stock".into();
+    let topic = call(Call::put(TOPIC)).await.expect(200).json();
+    assert_eq!(topic["subscriptions"], json!([filters]));
+    assert_eq!(call(Call::get(TOPIC)).await.expect(200).json(), topic);
+    assert_eq!(call(Call::get("/api/v1/topics")).await.expect(200).json()["items"], json!([topic]));
+
+    call(Call::delete(SUBSCRIPTION)).await.expect(204);
+    call(Call::delete(SUBSCRIPTION)).await.rejected(code::NO_SUBSCRIPTION);
+    call(Call::delete(TOPIC)).await.expect(204);
+    for gone in [Call::get(TOPIC), Call::delete(TOPIC), Call::put(SUBSCRIPTION)] {
+        call(gone).await.rejected(code::NO_TOPIC);
+    }
+}
+
+#[tokio::test]
+async fn a_service_subscribes_only_itself_and_only_with_the_scope() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let subscriber = token("stock", &[Scope::TopicsSubscribe]);
+    let manager = token("stock", &[Scope::TopicsManage, Scope::ServicesRegister, Scope::MessagesAdmin]);
+    let other = token("printer", &[Scope::TopicsSubscribe]);
+    for (call, status) in [(Call::put as fn(&str) -> Call, 201), (Call::delete, 204)] {
+        harness.call(call(SUBSCRIPTION).token(&manager)).await.rejected(code::SCOPE);
+        harness.call(call(SUBSCRIPTION).token(&other)).await.rejected(code::FOREIGN_SERVICE);
+        harness.call(call(SUBSCRIPTION).token(&subscriber)).await.expect(status);
+        harness.call(call("/api/v1/topics/new").token(&subscriber)).await.rejected(code::SCOPE);
+        harness.call(call("/api/v1/topics/new").token(&manager)).await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn a_bad_filter_is_refused_by_its_name_and_stores_nothing() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    for (filters, pointer) in [
+        (json!({"message_type": ["a"]}), "/message_type"),
+        (json!({"message_types": "a"}), "/message_types"),
+        (json!({"message_types": [""]}), "/message_types/0"),
+        (json!({"metadata": {"region": "eu"}}), "/metadata/region"),
+        (json!({"metadata": {"a/b": []}}), "/metadata/a~1b"),
+    ] {
+        assert_eq!(
+            harness.call(Call::put(SUBSCRIPTION).admin().json(&filters)).await.expect(422).pointers(),
+            [pointer]
+        );
+    }
+    harness
+        .call(Call::put(&format!("{TOPIC}/subscriptions/nobody")).admin())
+        .await
+        .rejected(code::NO_SERVICE);
+    assert_eq!(harness.call(Call::get(TOPIC).admin()).await.json()["subscriptions"], json!([]));
+}
+
+#[tokio::test]
+async fn a_registration_creates_no_topic_and_takes_none_over() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let register =
+        async |body| harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await;
+    let refused = register(json!({"name": "new", "delivery": {"mode": "topic"}})).await;
+    assert_eq!(refused.expect(422).pointers(), ["/delivery/mode"]);
+    register(json!({"name": "orders", "delivery": {"mode": "pull"}})).await.rejected(code::WRONG_MODE);
+    harness.call(Call::put("/api/v1/topics/stock").admin()).await.rejected(code::WRONG_MODE);
+}
+
+#[tokio::test]
+async fn topics_and_pull_services_raise_no_finding_and_are_never_called() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let call = async |call: Call| harness.call(call.admin()).await;
+    harness.send("", json!({"topic": "orders"})).await.expect(202);
+    harness.send("", json!({"target_service": "printer"})).await.expect(202);
+    let overview = call(Call::get("/api/v1/overview")).await.expect(200).json();
+    let breakers = call(Call::get("/api/v1/circuit-breakers")).await.expect(200).text();
+    for name in ["orders", "printer"] {
+        let findings = overview["findings"].as_array().unwrap();
+        assert!(findings.iter().all(|finding| !finding.to_string().contains(name)), "{findings:?}");
+        assert!(!breakers.contains(name), "{breakers}");
+        call(Call::post(&format!("/api/v1/services/{name}/test"))).await.rejected(code::WRONG_MODE);
+        let begin = Call::post("/api/v1/transactions").json(&json!({"participants": [{"service": name}]}));
+        assert_eq!(call(begin).await.expect(422).pointers(), ["/participants/0/service"]);
+    }
+}
