@@ -32,6 +32,20 @@ pub(super) enum Command {
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
         size: u16,
     },
+    /// Publications to a topic, whose subscribers are the targets; counts their copies.
+    Topic(PatternArgs),
+    /// Messages with ordering keys.
+    Ordered {
+        #[command(flatten)]
+        args: PatternArgs,
+        /// Ordering keys of each target.
+        #[arg(long, default_value_t = 250, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
+        keys: u32,
+    },
+    /// Single messages, which consumers receive and acknowledge in batches.
+    Pull(PatternArgs),
+    /// Messages whose senders wait for the reply.
+    Reply(PatternArgs),
     /// Registrations that change something.
     Control {
         #[command(flatten)]
@@ -88,6 +102,26 @@ pub(super) enum Command {
         #[arg(long, default_value = "500ms", value_parser = time_args::parse_duration, value_name = "DURATION")]
         pause: Duration,
     },
+}
+
+/// How a delivery pattern is measured.
+#[derive(Debug, clap::Args)]
+pub(super) struct PatternArgs {
+    #[command(flatten)]
+    load: LoadArgs,
+    #[command(flatten)]
+    content: ContentArgs,
+}
+
+impl PatternArgs {
+    fn job(&self, operation: Operation) -> Result<(Job, usize, bool), Failure> {
+        if self.content.deliver == Switch::Off {
+            return Err(Failure::Usage(
+                "this subject measures deliveries: leave out --deliver off".to_owned(),
+            ));
+        }
+        steady_job(operation, &self.load, Some(&self.content))
+    }
 }
 
 /// How isolation is measured.
@@ -194,6 +228,10 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
             (if *read_back { Operation::ReadBack } else { Operation::Messages }, load, Some(content))
         }
         Command::Batch { load, content, size } => (Operation::Batch((*size).into()), load, Some(content)),
+        Command::Topic(args) => return args.job(Operation::Topic),
+        Command::Ordered { args, keys } => return args.job(Operation::Ordered { keys: *keys }),
+        Command::Pull(args) => return args.job(Operation::Pull),
+        Command::Reply(args) => return args.job(Operation::Reply),
         Command::Control { load } => (Operation::Control, load, None),
         Command::Reads { load, stale } => (Operation::Reads { stale: *stale }, load, None),
         Command::Transactions(args) => {

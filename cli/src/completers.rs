@@ -27,6 +27,11 @@ pub(crate) fn services(prefix: &OsStr) -> Vec<CompletionCandidate> {
     candidates("/api/v1/services?limit=500", "/items", prefix, "/name", "/status")
 }
 
+/// Names of topics.
+pub(crate) fn topics(prefix: &OsStr) -> Vec<CompletionCandidate> {
+    candidates("/api/v1/topics?limit=500", "/items", prefix, "/name", "/created_at")
+}
+
 /// Ids of dead letters.
 pub(crate) fn dead_letters(prefix: &OsStr) -> Vec<CompletionCandidate> {
     candidates("/api/v1/dead-letters?limit=50", "/items", prefix, "/id", "/target_service")

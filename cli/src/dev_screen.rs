@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use hub_devtools::demo::Counts;
+use hub_devtools::demo_topic::TOPIC;
 use hub_devtools::dev_cluster::DevCluster;
 use hub_devtools::pluralize;
 use message_hub_client::ClusterView;
@@ -92,7 +93,11 @@ fn example_commands(cluster: &DevCluster, demo: bool) -> Result<String, Failure>
     }
     // With its path, since the folder of a fresh build is not in the shell's PATH.
     let program = cluster.nodes().first().map(|node| node.program().display().to_string());
-    put(&format!("  {} cluster status", shell_quote(&program.unwrap_or_default())));
+    let program = shell_quote(&program.unwrap_or_default());
+    put(&format!("  {program} cluster status"));
+    if demo {
+        put(&format!("  {program} topics get {TOPIC}   # a topic with two subscribers"));
+    }
     put(kill);
     // The first node comes last, since the page in the browser comes from it.
     for (position, node) in cluster.nodes().iter().enumerate().rev() {

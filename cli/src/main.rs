@@ -39,6 +39,7 @@ mod store;
 mod store_progress;
 mod time_args;
 mod token;
+mod topics;
 mod transactions;
 mod unregistered;
 mod watch;
@@ -73,12 +74,14 @@ enum Command {
     Dev(dev::Args),
     /// Show what is wrong, and the next step.
     Overview(overview::Args),
-    /// Send, look up, list and cancel messages.
+    /// Send, receive, look up, list and cancel messages.
     Messages(messages::Args),
     /// Show, replay or discard messages that could not be delivered.
     DeadLetters(dead_letters::Args),
     /// Register services, and see how they are.
     Services(services::Args),
+    /// Create topics, and subscribe services to them.
+    Topics(topics::Args),
     /// Show and control circuit breakers.
     Breakers(breakers::Args),
     /// Begin, end and show distributed transactions.
@@ -163,6 +166,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Messages(args) => block_on(messages::run(args)),
         Command::DeadLetters(args) => block_on(dead_letters::run(args)),
         Command::Services(args) => block_on(services::run(args)),
+        Command::Topics(args) => block_on(topics::run(args)),
         Command::Breakers(args) => block_on(breakers::run(args)),
         Command::Transactions(args) => block_on(transactions::run(args)),
         Command::Participant(args) => block_on(participant::run(args)),

@@ -26,7 +26,7 @@ pub(crate) struct Output {
 
 #[derive(Deserialize)]
 struct Page<'a> {
-    #[serde(borrow)]
+    #[serde(borrow, alias = "messages")]
     items: Vec<&'a RawValue>,
     #[serde(default)]
     next_cursor: Option<String>,
@@ -53,7 +53,7 @@ impl Output {
         self.format == Format::Jsonl
     }
 
-    /// A page of items as the hub sent it: `{items, next_cursor}`.
+    /// A page of items as the hub sent it: `{items, next_cursor}`, or `{messages}`.
     pub(crate) fn page(self, body: &Bytes, columns: &[Column]) -> Result<(), Failure> {
         if self.format == Format::Json {
             return self.raw(body);

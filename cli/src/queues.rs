@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
+use hub_core::registry::DeliveryMode;
 use hub_node::broker::{coded_error, options};
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::error::CodedError;
@@ -136,9 +137,15 @@ struct ServicePage {
 #[derive(Deserialize)]
 struct ServiceEntry {
     name: ServiceName,
+    delivery: DeliveryEntry,
 }
 
-/// The services that were named, or all that are registered.
+#[derive(Deserialize)]
+struct DeliveryEntry {
+    mode: DeliveryMode,
+}
+
+/// The services that were named, or all that have queues.
 async fn selected_services(client: &Client, named: Vec<ServiceName>) -> Result<Vec<ServiceName>, Failure> {
     if !named.is_empty() {
         return Ok(named);
@@ -151,7 +158,8 @@ async fn selected_services(client: &Client, named: Vec<ServiceName>) -> Result<V
             push_query(&mut path, "cursor", cursor);
         }
         let page: ServicePage = client.send(Call::get(path)).await?.json()?;
-        names.extend(page.items.into_iter().map(|service| service.name));
+        let pushed = page.items.into_iter().filter(|service| service.delivery.mode == DeliveryMode::Push);
+        names.extend(pushed.map(|service| service.name));
         cursor = page.next_cursor;
         if cursor.is_none() {
             return Ok(names);

@@ -37,6 +37,16 @@ pub(super) fn parse_seconds(text: &str) -> Result<u64, String> {
     Ok(span.as_secs())
 }
 
+/// A parser of whole seconds from `min` to `max`.
+pub(super) fn seconds_between(min: u32, max: u32) -> impl Fn(&str) -> Result<u32, String> + Clone {
+    move |text| {
+        let seconds = u32::try_from(parse_seconds(text)?).ok();
+        seconds
+            .filter(|seconds| (min..=max).contains(seconds))
+            .ok_or_else(|| format!("must be {min} to {max} seconds"))
+    }
+}
+
 /// The time by this machine's clock.
 pub(super) fn now() -> Timestamp {
     Timestamp::from_millis(i64::try_from(source::unix_seconds()).unwrap_or(0).saturating_mul(1_000))

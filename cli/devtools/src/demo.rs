@@ -16,6 +16,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::bench::{Receiver, SharedLedger, Totals};
 use crate::dev_cluster::{DevCluster, Error};
+use crate::{demo_topic, note};
 
 /// The service that receives the messages.
 const SERVICE: &str = "demo";
@@ -24,7 +25,7 @@ const INSTANCE: &str = "demo-1";
 /// Why the service is paused while no demo runs. The next demo resumes it only if this is the reason.
 const PARKED_REASON: &str = "dev runs without its demo";
 /// The service that sends them.
-const SENDER: &str = "demo-sender";
+pub(crate) const SENDER: &str = "demo-sender";
 /// A message that no node accepts within this time has failed.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait before sending a message again if the answer does not say. The wait doubles each time, up to `MAX_BACKOFF`.
@@ -102,7 +103,16 @@ impl Demo {
             counters: Arc::clone(&counters),
             throttle: Mutex::default(),
         };
-        sender.spawn(send(clients(cluster)?, rate, Arc::new(traffic)));
+        let clients = clients(cluster)?;
+        match demo_topic::create(&client).await {
+            Ok(()) => drop(sender.spawn(demo_topic::run(clients.first().unwrap_or(&client).clone()))),
+            // For example, because the upgrade of the data is not finished.
+            Err(error @ client::Error::Refused(_)) => {
+                note(&format!("warning: the demo runs without its topic: {error}"))
+            }
+            Err(error) => return Err(error.into()),
+        }
+        sender.spawn(send(clients, rate, Arc::new(traffic)));
         Ok(Self { ledger, counters, _receiver: receiver, _sender: sender })
     }
 

@@ -4,6 +4,7 @@
 pub mod bench;
 pub mod certificates;
 pub mod demo;
+pub mod demo_topic;
 pub mod dev_cluster;
 mod note;
 pub mod participant_check;

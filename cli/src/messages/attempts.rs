@@ -1,5 +1,6 @@
 //! Prints the attempts of a message: what the target answered, or why it did not.
 
+use hub_core::id::NodeId;
 use message_hub_client::AttemptView;
 
 use crate::Failure;
@@ -18,7 +19,7 @@ pub(super) fn show(attempts: &[AttemptView]) -> Result<(), Failure> {
 fn row(attempt: &AttemptView) -> Vec<String> {
     vec![
         attempt.number.to_string(),
-        attempt.node.to_string(),
+        if is_consumer(attempt) { "consumer".to_owned() } else { attempt.node.to_string() },
         attempt.instance.clone().unwrap_or_default(),
         attempt.started_at.to_string(),
         attempt.duration_ms.to_string(),
@@ -28,13 +29,18 @@ fn row(attempt: &AttemptView) -> Vec<String> {
     ]
 }
 
+fn is_consumer(attempt: &AttemptView) -> bool {
+    NodeId(attempt.node) == NodeId::CONSUMER
+}
+
 /// Why an attempt failed; nothing if it did not.
 fn error_text(attempt: &AttemptView) -> String {
     match (&*attempt.outcome, attempt.error_class.as_deref()) {
         ("delivered", _) => String::new(),
+        (_, Some("lease_expired")) if is_consumer(attempt) => "the lease expired without an ack".to_owned(),
         (_, Some("lease_expired")) => "the node is gone; the message may have arrived".to_owned(),
-        (_, Some(class)) => class.to_owned(),
-        (_, None) => truncate(&one_line(attempt.response.as_deref().unwrap_or_default())),
+        (_, Some(class)) if !is_consumer(attempt) => class.to_owned(),
+        _ => truncate(&one_line(attempt.response.as_deref().unwrap_or_default())),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use hub_core::error::code;
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, Error, Problem, source};
 use serde::Deserialize;
@@ -183,6 +184,12 @@ impl BatchSender {
                 self.batch_size = self.batch_size.saturating_mul(2).min(self.max_batch_size);
                 self.handle_results(batch, results)
             }
+            // A batch with an ordering key is stored whole or not at all.
+            Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, batch.len()) => {
+                // The backlog may never have room for all of it.
+                self.batch_size = (batch.len() / 2).max(1);
+                self.handle_results(batch, results)
+            }
             Err(Error::Refused(problem)) if batch.len() > 1 && may_accept_smaller(&problem) => {
                 self.batch_size = batch.len() / 2;
                 if problem.status != 429 {
@@ -229,7 +236,9 @@ impl BatchSender {
             }
             let problem: Problem =
                 serde_json::from_value(result.clone()).map_err(|source| Error::Answer { source })?;
-            if is_transient(&problem) {
+            if is_batch_refusal(&problem) {
+                again.push(item);
+            } else if is_transient(&problem) {
                 retry = Some((backoff_for(&problem), Error::Refused(Box::new(problem)).into()));
                 again.push(item);
             } else {
@@ -303,6 +312,16 @@ impl Totals {
         let Self { sent, repeated, refused, .. } = self;
         format!("{sent} sent, {repeated} sent before, {refused} refused")
     }
+}
+
+fn is_batch_refusal(problem: &Problem) -> bool {
+    problem.code == code::BATCH_REFUSED.to_string()
+}
+
+/// The problem of each of the `count` messages, if an atomic batch was refused because of some of them.
+fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Value>> {
+    let results = problem.raw.as_ref()?.get("results")?.as_array()?;
+    (is_batch_refusal(problem) && results.len() == count).then(|| results.clone())
 }
 
 /// Whether another try may succeed.

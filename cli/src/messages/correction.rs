@@ -21,6 +21,8 @@ pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Error
         metadata,
         priority,
         max_retries,
+        ordering_key,
+        keep_reply,
         // A correction has none of these.
         delay_seconds: _,
         deliver_at: _,
@@ -31,14 +33,13 @@ pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Error
         check: _,
         check_after_seconds: _,
         topic: _,
-        ordering_key: _,
-        keep_reply: _,
     } = message.to_input(ResendKind::Corrected).map_err(|source| Error::Answer { source })?;
     let content = content.as_deref().map(single_line).filter(|content| content.len() <= MAX_INLINE_CONTENT);
     let options = [
         ("sender", sender_service),
         ("target", target_service),
         ("type", message_type),
+        ("ordering-key", ordering_key),
         ("priority", priority.map(|priority| priority.to_string())),
         ("max-retries", max_retries.map(|retries| retries.to_string())),
         ("metadata", metadata.as_deref().map(single_line)),
@@ -48,7 +49,8 @@ pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Error
         .into_iter()
         .filter_map(|(name, value)| Some(format!(" --{name} {}", shell_quote(&value?))))
         .collect();
-    Ok(Some(format!("message-hub messages send{options}")))
+    let keep_reply = if keep_reply == Some(true) { " --keep-reply" } else { "" };
+    Ok(Some(format!("message-hub messages send{keep_reply}{options}")))
 }
 
 /// JSON text on one line. Its line breaks are all between tokens: in strings, they are escaped.

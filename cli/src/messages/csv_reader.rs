@@ -26,6 +26,9 @@ const FIELDS: &[(&str, &str, CellKind)] = &[
     ("max_retries", "", CellKind::Number),
     ("idempotency_key", "", CellKind::Text),
     ("transaction_id", "", CellKind::Text),
+    ("topic", "", CellKind::Text),
+    ("ordering_key", "", CellKind::Text),
+    ("keep_reply", "", CellKind::Boolean),
 ];
 
 /// The field with this short name.
@@ -39,6 +42,7 @@ pub(super) fn field_for_alias(short: &str) -> Option<&'static str> {
 enum CellKind {
     Text,
     Number,
+    Boolean,
     Json,
 }
 
@@ -184,6 +188,12 @@ fn parse_cell(cell: &str, kind: CellKind) -> Result<Box<RawValue>, String> {
         CellKind::Number if cell.trim().parse::<u64>().is_err() => {
             return Err(format!("{cell:?} is not a whole number"));
         }
+        // Spreadsheets write it in capitals.
+        CellKind::Boolean => match cell.trim().to_ascii_lowercase().as_str() {
+            "true" => "true",
+            "false" => "false",
+            _ => return Err(format!("{cell:?} is neither true nor false")),
+        },
         CellKind::Number | CellKind::Json => cell,
     };
     parse::json(text).map_err(|error| format!("is not JSON: {error}"))

@@ -1,4 +1,4 @@
-//! `messages`: send, look up, list, watch, cancel, send again.
+//! `messages`: send, receive, look up, list, watch, cancel, send again.
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use super::{Failure, Output, completers, note, time_args, unregistered};
 
 mod attempts;
 mod batches;
+mod consumer;
 mod correction;
 mod csv_reader;
 mod file;
@@ -25,7 +26,7 @@ mod resend;
 mod send;
 mod watch;
 
-/// Send, look up, list and cancel messages.
+/// Send, receive, look up, list and cancel messages.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
@@ -42,6 +43,9 @@ enum Command {
     Get {
         /// The message.
         id: MessageId,
+        /// First wait until it has ended or is a dead letter, for up to 1m.
+        #[arg(long, value_parser = time_args::seconds_between(0, 60), value_name = "DURATION")]
+        wait: Option<u32>,
     },
     /// List messages, newest first.
     List(Box<List>),
@@ -63,6 +67,8 @@ enum Command {
     Cancel(Box<Cancel>),
     /// Show the jobs that cancel or resend many messages.
     Jobs(Jobs),
+    #[command(flatten)]
+    Consumer(consumer::Command),
 }
 
 /// Cancel a message that still waits, or all that match.
@@ -106,6 +112,9 @@ impl Cancel {
 struct List {
     #[command(flatten)]
     filter: Filter,
+    /// Only the open messages of this ordering key, head first. Needs --target, and allows no other filter.
+    #[arg(long, value_name = "KEY", requires = "target")]
+    ordering_key: Option<String>,
     /// Only created within this time, e.g. 1h.
     #[arg(long, value_parser = time_args::parse_seconds, conflicts_with = "created_after", value_name = "DURATION")]
     since: Option<u64>,
@@ -199,6 +208,9 @@ const ITEM: &[Column] = &[
     ("type", "/message_type"),
     ("content", "/content"),
     ("metadata", "/metadata"),
+    ("topic", "/topic"),
+    ("publication", "/publication_id"),
+    ("ordering key", "/ordering_key"),
     ("priority", "/priority"),
     ("retries", "/retry_count"),
     ("created", "/created_at"),
@@ -212,6 +224,8 @@ const ITEM: &[Column] = &[
     ("reason", "/reason"),
     ("dead since", "/dead_at"),
     ("error", "/error_message"),
+    ("reply status", "/reply/status"),
+    ("reply", "/reply/body"),
 ];
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
@@ -219,10 +233,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match args.command {
         Command::Send(message) => send::run(&client, output, &message, args.client.token()?.as_ref()).await,
-        Command::Get { id } => {
-            let response = client.send(Call::get(format!("/api/v1/messages/{id}"))).await?;
-            show(output, &response)
+        Command::Get { id, wait } => {
+            let call = with_wait(Call::get(format!("/api/v1/messages/{id}")), wait);
+            show(output, &client.send(call).await?)
         }
+        Command::Consumer(command) => consumer::run(&client, output, command).await,
         Command::List(filter) => {
             let response = client.send(Call::get(list_path(&filter))).await?;
             output.page(&response.body, LIST)?;
@@ -236,6 +251,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Cancel(cancel) => cancel.run(&client, output).await,
         Command::Jobs(jobs) => jobs.run(&client, output, JobKind::Messages).await,
     }
+}
+
+/// Makes the hub wait for the end of the message, if `seconds` is set.
+fn with_wait(mut call: Call, seconds: Option<u32>) -> Call {
+    let Some(seconds) = seconds else { return call };
+    push_query(&mut call.path, "wait", &seconds.to_string());
+    call.long()
 }
 
 /// Shows a message that was just accepted, and how to see what becomes of it.
@@ -267,6 +289,7 @@ pub(super) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
         *action = command.into();
     }
     output.item(&document.to_string().into(), ITEM)?;
+    output.nested_list(&response.body, "/copies", &[("SUBSCRIBER", "/target_service"), ("COPY", "/id")])?;
     attempts::show(message.attempts.as_deref().unwrap_or_default())
 }
 
@@ -278,6 +301,9 @@ fn list_path(list: &List) -> String {
         if let Some(time) = time {
             push_query(&mut path, name, &time.to_string());
         }
+    }
+    if let Some(key) = &list.ordering_key {
+        push_query(&mut path, "ordering_key", key);
     }
     list.page.push(&mut path);
     path

@@ -16,6 +16,8 @@ const EXCLUSIVE_FIELDS: &[(&str, &str)] = &[
     ("deliver_at", "delay_seconds"),
     ("ttl_seconds", "expires_at"),
     ("expires_at", "ttl_seconds"),
+    ("target_service", "topic"),
+    ("topic", "target_service"),
 ];
 
 /// Rows and columns of the counters.

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use message_hub_client::{Call, Client, MessageInput, push_query};
+use message_hub_client::{Answer, Call, Client, MessageInput, MessageOutcomeView, MessageStatus, push_query};
 use secrecy::SecretString;
 use serde_json::value::RawValue;
 
 use super::prepare::MessagePreparer;
-use super::{batches, show_accepted};
+use super::{batches, show_accepted, with_wait};
 use crate::arg_parsers::json_text;
-use crate::{Failure, Output, completers, output, time_args, token, unregistered};
+use crate::{Exit, Failure, Output, completers, output, time_args, token, unregistered};
 
 /// Send a message, or all messages of a file.
 #[derive(Debug, clap::Args)]
@@ -22,10 +22,13 @@ pub(super) struct Send {
     #[arg(
         long,
         value_name = "SERVICE",
-        required_unless_present = "file",
+        required_unless_present_any = ["file", "topic"],
         add = ArgValueCompleter::new(completers::services)
     )]
     target: Option<ServiceName>,
+    /// Publish to this topic instead.
+    #[arg(long, conflicts_with_all = ["target", "wait", "keep_reply"], add = ArgValueCompleter::new(completers::topics))]
+    topic: Option<ServiceName>,
     /// Message type, e.g. character.created.
     #[arg(long = "type", value_name = "TYPE", required_unless_present = "file")]
     message_type: Option<String>,
@@ -42,6 +45,15 @@ pub(super) struct Send {
     /// A JSON object; @FILE reads a file.
     #[arg(long, value_name = "JSON|@FILE")]
     metadata: Option<String>,
+    /// Messages with the same target and key are delivered one at a time, in order.
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with_all = ["delay", "deliver_at"])]
+    ordering_key: Option<String>,
+    /// Wait for the target's reply, for up to 1m. Exit code 1 if the message fails, 4 if it is still open.
+    #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION", conflicts_with = "file")]
+    wait: Option<u32>,
+    /// Keep the target's reply, so that `messages get` shows it.
+    #[arg(long)]
+    keep_reply: bool,
     /// 0 to 9, higher first [default: 4].
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=9), value_name = "N")]
     priority: Option<u8>,
@@ -93,14 +105,32 @@ pub(super) async fn run(
     let response = match client.send(build_call(message, subject)?).await {
         Ok(response) => response,
         Err(error) => {
-            let target = message.target.as_ref().map_or("", ServiceName::as_str);
-            return Err(unregistered::send_failure(client, target, error).await);
+            let Some(target) = &message.target else { return Err(Failure::Idempotent(error)) };
+            return Err(unregistered::send_failure(client, target.as_str(), error).await);
         }
     };
     if response.header("idempotent-replayed") == Some("true") {
         output::note("this request was carried out before; this is the message that it sent");
     }
-    show_accepted(output, &response)
+    if message.wait.is_some() { show_outcome(output, &response) } else { show_accepted(output, &response) }
+}
+
+/// Shows what became of a message during the wait.
+fn show_outcome(output: Output, response: &Answer) -> Result<(), Failure> {
+    let columns = [
+        ("id", "/id"),
+        ("status", "/status"),
+        ("error", "/error_message"),
+        ("reply status", "/reply/status"),
+        ("reply", "/reply/body"),
+    ];
+    output.item(&response.body, &columns)?;
+    let MessageOutcomeView { id, status, .. } = response.json()?;
+    if response.status == 202 {
+        output::note(&format!("no reply yet; to wait longer: message-hub messages get {id} --wait 1m"));
+        return Err(Failure::Reported(Exit::Unknown));
+    }
+    if status == MessageStatus::Delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }
 }
 
 fn path(base: &str, allow_unregistered: bool) -> String {
@@ -118,7 +148,8 @@ fn build_call(message: &Send, subject: Option<String>) -> Result<Call, Failure> 
         ));
     }
     let path = path("/api/v1/messages", message.allow_unregistered);
-    Ok(Call::post(path).json(body(message, subject)?).key(message.idempotency_key.clone()))
+    let call = Call::post(path).json(body(message, subject)?).key(message.idempotency_key.clone());
+    Ok(with_wait(call, message.wait))
 }
 
 /// The fields that the arguments set for each message of a file.
@@ -141,6 +172,9 @@ fn body(message: &Send, subject: Option<String>) -> Result<String, Failure> {
         ttl_seconds: message.ttl.map(i64::try_from).transpose().map_err(Failure::failed)?,
         expires_at: message.expires_at.map(|time| time.to_string()),
         max_retries: message.max_retries.map(i64::from),
+        topic: message.topic.as_ref().map(ToString::to_string),
+        ordering_key: message.ordering_key.clone(),
+        keep_reply: message.keep_reply.then_some(true),
         ..MessageInput::default()
     };
     serde_json::to_string(&input).map_err(Failure::failed)

@@ -74,6 +74,9 @@ impl ExistingService {
         }
         let delivery = self.merge_section("delivery", DELIVERY_OPTIONS, &fields)?;
         fields.insert("delivery".to_owned(), to_raw_value(&delivery)?);
+        if delivery.get("mode").is_some_and(|mode| mode == "pull") {
+            fields.remove("breaker");
+        }
         let mut check = self.merge_section("health_check", HEALTH_CHECK_OPTIONS, &fields)?;
         // Without a kind, the hub would take the others as settings of an `http` check.
         check.entry("kind").or_insert_with(|| "none".into());

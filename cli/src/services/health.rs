@@ -52,6 +52,7 @@ const LIST: &[Column] = &[
     ("PAUSED", "/paused"),
     ("WHY", "/why"),
     ("BY", "/pause/by"),
+    ("MODE", "/mode"),
 ];
 
 /// Shows the health of one service.
@@ -87,7 +88,7 @@ pub(super) async fn show_list(
         return output.page(body, LIST);
     }
     let mut page = parse_json(body)?;
-    // Both lists are sorted by service, and their pages have the same length.
+    // Both lists are sorted by service, and a page of breakers reaches at least as far.
     let mut path = BREAKERS.to_owned();
     if let Some(cursor) = cursor {
         push_query(&mut path, "cursor", cursor);

@@ -150,6 +150,7 @@ const LIST: &[Column] = &[
     ("PAUSED", "/paused"),
     ("TAGS", "/tags"),
     ("REVISION", "/revision"),
+    ("MODE", "/delivery/mode"),
 ];
 
 const ITEM: &[Column] = &[

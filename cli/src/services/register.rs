@@ -26,8 +26,11 @@ pub(super) struct Register {
     #[arg(required_unless_present = "file")]
     name: Option<ServiceName>,
     /// The base URL of each instance.
-    #[arg(value_name = "ADDRESS", required_unless_present = "file", value_parser = Addresses::parse)]
+    #[arg(value_name = "ADDRESS", required_unless_present_any = ["file", "mode"], required_if_eq("mode", "push"), value_parser = Addresses::parse)]
     addresses: Vec<Addresses>,
+    /// Whether the hub calls its instances, or its consumers receive messages [default: as it is, or push].
+    #[arg(long, value_parser = ["push", "pull"], conflicts_with = "file")]
+    mode: Option<String>,
     /// The whole registration as JSON; - reads standard input.
     #[arg(long, value_name = "FILE|-", conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
         "health_check", "health_interval", "max_concurrency", "rate"])]
@@ -83,6 +86,8 @@ struct Body<'a> {
 
 #[derive(Serialize)]
 struct Delivery<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mode: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -193,11 +198,13 @@ impl Register {
     }
 
     fn delivery(&self) -> Option<Delivery<'_>> {
-        let wanted = self.path.is_some()
+        let wanted = self.mode.is_some()
+            || self.path.is_some()
             || self.attempt_timeout.is_some()
             || self.max_concurrency.is_some()
             || self.rate.is_some();
         wanted.then(|| Delivery {
+            mode: self.mode.as_deref(),
             path: self.path.as_deref(),
             timeout_ms: self.attempt_timeout.map(|seconds| seconds.saturating_mul(1000)),
             max_concurrency: self.max_concurrency,
@@ -273,6 +280,9 @@ fn added_instance_notice(before: &Value, service: &Value, named: &[String]) -> O
 /// What to do after a registration: start the heartbeats that the hub expects, or test a new service.
 fn next_step(registered: &Value) -> Option<String> {
     let name = registered.pointer("/service/name")?.as_str()?;
+    if registered.pointer("/service/delivery/mode").is_some_and(|mode| mode == "pull") {
+        return Some(format!("to get its messages: message-hub messages receive {name}"));
+    }
     let check = registered.pointer("/service/health_check")?;
     if check.get("kind")? == "ttl" {
         let seconds = check.get("interval_s")?;

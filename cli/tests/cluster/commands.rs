@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::support::{Http, Receiver, single_node, until};
+use crate::support::{Http, Receiver, TestNode, single_node, until};
 
 /// A user with their own home folder.
 struct User<'a> {
@@ -33,6 +33,22 @@ impl User<'_> {
         let stderr = || String::from_utf8_lossy(&output.stderr).into_owned();
         let printed = if output.stdout.is_empty() { b"null" } else { &*output.stdout };
         Ok((output.status.code(), serde_json::from_slice(printed).with_context(stderr)?))
+    }
+
+    /// Runs a command that must succeed; what it printed.
+    async fn succeed(&self, words: &str) -> anyhow::Result<Value> {
+        let (exit, printed) = self.run(words).await?;
+        ensure!(exit == Some(0), "{words}: {exit:?}: {printed}");
+        Ok(printed)
+    }
+
+    /// Receives the next message of `printer`; its id and its content.
+    async fn receive(&self) -> anyhow::Result<(String, Value)> {
+        let received = self.succeed("messages receive printer --max 10 --wait 1m").await?;
+        let Some([message]) = received["messages"].as_array().map(Vec::as_slice) else {
+            anyhow::bail!("not one message: {received}")
+        };
+        Ok((message["id"].as_str().context("no id")?.to_owned(), message["content"].clone()))
     }
 }
 
@@ -336,6 +352,75 @@ async fn a_second_signal_ends_a_measurement_at_once() -> anyhow::Result<()> {
         stderr.push_str(&line);
     }
     ensure!(stderr.contains("message-hub services deregister bench-0 --drain"), "{stderr}");
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyed_file_keeps_its_order_though_the_backlog_is_too_small_for_it() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = TestNode::start(&folder.path().join("data"), &[("messages.backlog_limit", "4")]).await?;
+    node.ready(&Http::new()).await?;
+    let user = User { home: folder.path(), url: &node.url };
+    user.succeed("services register printer --mode pull").await?;
+    let lines: String = (0..6).map(|number| format!("{{\"content\":{number}}}\n")).collect();
+    std::fs::write(folder.path().join("pages.jsonl"), lines)?;
+    let send = user.succeed(
+        "messages send --sender tester --type t --target printer --ordering-key k --file pages.jsonl",
+    );
+    let consume = async {
+        for number in 0..6 {
+            let (id, content) = user.receive().await?;
+            assert_eq!(content, number);
+            user.succeed(&format!("messages ack {id}")).await?;
+        }
+        Ok(())
+    };
+    assert_eq!(tokio::try_join!(send, consume)?.0["sent"], 6);
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriptions_order_and_replies_survive_a_backup() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = TestNode::start(&folder.path().join("data"), &[]).await?;
+    node.ready(&Http::new()).await?;
+    let user = User { home: folder.path(), url: &node.url };
+    user.succeed("services register printer --mode pull").await?;
+    user.succeed("topics create orders").await?;
+    user.succeed("topics subscribe orders printer --type order.*").await?;
+    let (exit, _) =
+        user.run("messages send --sender tester --target printer --type t --content 0 --wait 1s").await?;
+    assert_eq!(exit, Some(4), "nobody has replied yet");
+    let (request, _) = user.receive().await?;
+    user.succeed(&format!("messages ack {request} --reply 42")).await?;
+    user.succeed("services pause orders").await?;
+    for (number, kind) in ["order.placed", "other", "order.paid"].into_iter().enumerate() {
+        user.succeed(&format!(
+            "messages send --sender tester --topic orders --ordering-key k --type {kind} --content {number}"
+        ))
+        .await?;
+    }
+    user.succeed("backup save hub.backup").await?;
+    ensure!(user.command("backup restore hub.backup --data restored").output().await?.status.success());
+    node.stop().await;
+
+    let mut node = TestNode::start(&folder.path().join("restored"), &[]).await?;
+    node.ready(&Http::new()).await?;
+    let user = User { home: folder.path(), url: &node.url };
+    user.succeed("cluster resume").await?;
+    user.succeed("services resume orders").await?;
+    assert_eq!(user.succeed(&format!("messages get {request}")).await?["reply"]["body"], 42);
+    for number in [0, 2] {
+        let (id, content) = user.receive().await?;
+        assert_eq!(content, number);
+        user.succeed(&format!("messages extend {id} --attempt 1 --lease 1h")).await?;
+        assert_eq!(
+            user.succeed(&format!("messages nack {id} --attempt 1 --reject")).await?["status"],
+            "dead_letter"
+        );
+    }
     node.stop().await;
     Ok(())
 }

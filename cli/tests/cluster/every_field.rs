@@ -32,14 +32,20 @@ fn full_request(now: Timestamp) -> MessageInput {
         idempotency_key: Some("every field".to_owned()),
         check: Some(CheckInput { path: "/check".to_owned() }),
         check_after_seconds: Some(600),
+        keep_reply: Some(true),
         // These cannot be combined with `deliver_at`, `expires_at` and `check`.
         delay_seconds: None,
         ttl_seconds: None,
         transaction_id: None,
-        topic: None,
         ordering_key: None,
-        keep_reply: None,
+        // It stands instead of `target_service`.
+        topic: None,
     }
+}
+
+/// The same with an ordering key, which excludes `deliver_at`.
+fn keyed_request(now: Timestamp) -> MessageInput {
+    MessageInput { ordering_key: Some("Ada's cart".to_owned()), deliver_at: None, ..full_request(now) }
 }
 
 /// The fields that must show on each way of a message. `null` stands for a field that must be missing.
@@ -62,6 +68,8 @@ impl Expected {
             deliver_at,
             expires_at,
             max_retries,
+            ordering_key,
+            keep_reply,
             // No read shows these. The store suite checks what the hub keeps of them.
             idempotency_key: _,
             check: _,
@@ -71,18 +79,17 @@ impl Expected {
             ttl_seconds: _,
             transaction_id: _,
             topic: _,
-            ordering_key: _,
-            keep_reply: _,
         } = request;
         let content: Value = serde_json::from_str(content.as_deref().context("no content")?)?;
         let metadata: Value = serde_json::from_str(metadata.as_deref().context("no metadata")?)?;
         let delivered = json!({
             "sender_service": sender_service, "target_service": target_service, "message_type": message_type,
-            "content": content, "metadata": metadata,
+            "content": content, "metadata": metadata, "ordering_key": ordering_key,
         });
 
         let mut corrected = delivered.clone();
         corrected["priority"] = json!(priority);
+        corrected["keep_reply"] = json!(keep_reply);
         corrected["max_retries"] = Value::Null;
         corrected["deliver_at"] = Value::Null;
         corrected["expires_at"] = Value::Null;
@@ -144,12 +151,17 @@ async fn read(http: &Http, url: &str, id: &str) -> anyhow::Result<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_field_survives_a_backup_a_delivery_and_a_resend() -> anyhow::Result<()> {
+    back_up_deliver_and_resend(full_request).await?;
+    back_up_deliver_and_resend(keyed_request).await
+}
+
+async fn back_up_deliver_and_resend(request: fn(Timestamp) -> MessageInput) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
     let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     http.register(&node.url, "sender", &receiver).await?;
-    let request = full_request(RealClock.now());
+    let request = request(RealClock.now());
     let id = send(&http, &node.url, "?hold=true", serde_json::to_value(&request)?).await?;
     let expected = Expected::new(&request, &id)?;
     let accepted = read(&http, &node.url, &id).await?;
@@ -203,6 +215,11 @@ fn correction_form_body(page: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrected_message_keeps_the_fields_of_the_rejected_one() -> anyhow::Result<()> {
+    reject_and_correct(full_request).await?;
+    reject_and_correct(keyed_request).await
+}
+
+async fn reject_and_correct(request: fn(Timestamp) -> MessageInput) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
     let receiver = Receiver::start().await?;
@@ -212,7 +229,7 @@ async fn a_corrected_message_keeps_the_fields_of_the_rejected_one() -> anyhow::R
     let rejecting = json!({"name": "target", "url": receiver.url, "delivery": {"path": "/refuse"}});
     let (status, body) = http.post(&format!("{url}/api/v1/services/register"), rejecting).await?;
     ensure!(status.is_success(), "{status}: {body}");
-    let request = full_request(RealClock.now());
+    let request = request(RealClock.now());
     let id = send(&http, &url, "?hold=true", serde_json::to_value(&request)?).await?;
     let expected = Expected::new(&request, &id)?;
     confirm(&http, &url, &id).await?;

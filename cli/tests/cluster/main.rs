@@ -13,6 +13,7 @@ mod every_field;
 mod health;
 mod jwks;
 mod lone;
+mod patterns;
 mod quorum_loss;
 mod recovery;
 #[path = "../../../api/tests/interface/schema.rs"]

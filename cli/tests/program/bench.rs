@@ -37,6 +37,17 @@ fn a_lost_delivery_is_seen() -> anyhow::Result<()> {
 }
 
 #[test]
+fn topics_order_pull_and_replies_are_measured_without_loss() -> anyhow::Result<()> {
+    for subject in ["topic", "ordered", "pull", "reply"] {
+        let (exit, report) =
+            report(&[subject, "--nodes", "1", "--clients", "4", "--duration", "1s", "--warm-up", "0s"])?;
+        assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{subject}: {report}");
+        assert!(report["delivered"].as_u64() > Some(0), "{subject}: {report}");
+    }
+    Ok(())
+}
+
+#[test]
 fn what_is_not_delivered_is_found_in_the_store() -> anyhow::Result<()> {
     let (exit, report) = bench(&["--deliver", "off"])?;
     assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");

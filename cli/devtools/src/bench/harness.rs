@@ -24,6 +24,8 @@ use crate::dev_cluster::{self, DevCluster};
 /// The service that sends the measured messages.
 pub(super) const SENDER: &str = "bench";
 
+/// The topic of the measured publications.
+pub(super) const TOPIC: &str = "bench-topic";
 /// How often the hub is asked to remove a service whose transactions are about to end, and the time between.
 const REMOVE_ATTEMPTS: u32 = 20;
 const REMOVE_BACKOFF: Duration = Duration::from_millis(250);
@@ -180,6 +182,16 @@ impl Harness {
             self.registered.borrow_mut().remove(name);
         }
         sent?;
+        Ok(())
+    }
+
+    /// Creates [`TOPIC`], and subscribes the targets to it.
+    pub(super) async fn subscribe_targets(&self) -> Result<(), Error> {
+        self.client.send(Call::put(format!("/api/v1/topics/{TOPIC}"))).await?;
+        self.track_service(TOPIC.to_owned());
+        for target in &self.targets {
+            self.client.send(Call::put(format!("/api/v1/topics/{TOPIC}/subscriptions/{target}"))).await?;
+        }
         Ok(())
     }
 

@@ -4,6 +4,7 @@ mod backlog;
 mod branches;
 mod compare;
 mod connection;
+mod consumers;
 mod data_dir;
 mod error;
 mod etcd;

@@ -1,15 +1,18 @@
-//! Measurements at a steady load: messages one by one or in batches, registry writes, reads.
+//! Measurements at a steady load: messages one by one or in batches, the delivery patterns, registry writes, reads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::{Method, Uri};
-use message_hub_client::source;
+use hub_core::hash::StableHash;
+use hub_core::topic::copy_id;
+use hyper::{Method, StatusCode, Uri};
+use message_hub_client::{AcceptedView, source};
 use serde::Deserialize;
 
 use super::connection::HttpResponse;
-use super::harness::SENDER;
+use super::consumers::Consumers;
+use super::harness::{SENDER, TOPIC};
 use super::usage::Usage;
 use super::{Connection, Error, Harness, Load, LoadClient, LoadResult, Report, SharedLedger, verify};
 
@@ -25,6 +28,17 @@ pub enum Operation {
     ReadBack,
     /// This many messages a request.
     Batch(usize),
+    /// One publication a request. Each target gets a copy, and the copies are counted.
+    Topic,
+    /// One message with an ordering key a request.
+    Ordered {
+        /// Keys of each target.
+        keys: u32,
+    },
+    /// One message a request, which a consumer pulls.
+    Pull,
+    /// One message a request, which waits for the reply.
+    Reply,
     /// Registrations that change something.
     Control,
     /// Reads of a service: fresh on any node, or from the node's own view.
@@ -66,6 +80,11 @@ pub async fn run(
     options: &SteadyOptions,
     progress: &dyn Fn(&str),
 ) -> Result<Report, Error> {
+    if options.operation == Operation::Topic {
+        harness.subscribe_targets().await?;
+    }
+    let consumers =
+        if options.operation == Operation::Pull { Some(Consumers::start(harness).await?) } else { None };
     let mut clients = clients(harness, options)?;
     if !options.warm_up.is_zero() {
         progress("warming up");
@@ -87,6 +106,7 @@ pub async fn run(
     if options.operation.has_messages() {
         add_totals(harness, options, &mut report, progress).await?;
     }
+    report.failures.extend(consumers.into_iter().flat_map(Consumers::stop));
     report.node_usage = harness.used_since(&before).await;
     let written: u64 = report.node_usage.iter().map(|usage| usage.written_bytes).sum();
     if harness.cluster.is_some() && outcome.units > 0 {
@@ -97,7 +117,7 @@ pub async fn run(
 
 impl Operation {
     const fn has_messages(self) -> bool {
-        matches!(self, Self::Messages | Self::ReadBack | Self::Batch(_))
+        !matches!(self, Self::Control | Self::Reads { .. })
     }
 
     fn name(self) -> String {
@@ -105,6 +125,12 @@ impl Operation {
             Self::Messages => "messages".to_owned(),
             Self::ReadBack => "messages, each read back".to_owned(),
             Self::Batch(size) => format!("batch of {size}"),
+            Self::Topic => "copies of publications".to_owned(),
+            Self::Ordered { keys } => {
+                format!("ordered, {} for each target", crate::pluralize(keys as usize, "key"))
+            }
+            Self::Pull => "pull".to_owned(),
+            Self::Reply => "request and reply".to_owned(),
             Self::Control => "control".to_owned(),
             Self::Reads { stale: false } => "reads".to_owned(),
             Self::Reads { stale: true } => "stale reads".to_owned(),
@@ -180,7 +206,12 @@ fn report(harness: &Harness, options: &SteadyOptions, outcome: &LoadResult, deli
 /// When an address is not plain http.
 pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<Client>, Error> {
     let path = match options.operation {
-        Operation::Messages | Operation::ReadBack => "/api/v1/messages".to_owned(),
+        Operation::Messages
+        | Operation::Topic
+        | Operation::Ordered { .. }
+        | Operation::Pull
+        | Operation::ReadBack => "/api/v1/messages".to_owned(),
+        Operation::Reply => "/api/v1/messages?wait=10".to_owned(),
         Operation::Batch(_) => "/api/v1/messages/batch".to_owned(),
         Operation::Control => "/api/v1/services/register".to_owned(),
         Operation::Reads { stale } => {
@@ -194,7 +225,9 @@ pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<
     if options.operation == Operation::Control {
         (0..options.clients).for_each(|number| harness.track_service(own_service(number)));
     }
+    let subscribers: Arc<[String]> = harness.targets.as_slice().into();
     let client = |(number, connection)| Client {
+        subscribers: Arc::clone(&subscribers),
         connection,
         path: path.clone(),
         operation: options.operation,
@@ -220,6 +253,8 @@ pub(super) struct Client {
     operation: Operation,
     ledger: Arc<SharedLedger>,
     target: String,
+    /// Those that get a copy of a publication.
+    subscribers: Arc<[String]>,
     padding: String,
     number: usize,
     sent: u64,
@@ -235,13 +270,21 @@ impl Client {
     /// Appends a message. The JSON is built by hand: all parts are our own and need no escaping.
     fn push_message(&self, out: &mut String, number: u64) {
         use std::fmt::Write as _;
-        let written = write!(
-            out,
-            r#"{{"sender_service":"{SENDER}","target_service":"{}","message_type":"bench","content":{{"n":{number},"pad":"{}"}}}}"#,
-            self.target, self.padding
-        );
         // Writing to a string cannot fail.
-        let _infallible = written;
+        let _infallible = match self.operation {
+            Operation::Topic => write!(out, r#"{{"topic":"{TOPIC}""#),
+            Operation::Ordered { keys } => {
+                let key = StableHash::default().number(self.number as u64).number(number).finish()
+                    % u64::from(keys);
+                write!(out, r#"{{"target_service":"{}","ordering_key":"{key}""#, self.target)
+            }
+            _ => write!(out, r#"{{"target_service":"{}""#, self.target),
+        };
+        let _infallible = write!(
+            out,
+            r#","sender_service":"{SENDER}","message_type":"bench","content":{{"n":{number},"pad":"{}"}}}}"#,
+            self.padding
+        );
     }
 
     async fn read(&mut self, id: u128) -> Result<(), String> {
@@ -254,7 +297,12 @@ impl Client {
     fn body(&self) -> String {
         let mut body = String::with_capacity(256 + self.padding.len());
         match self.operation {
-            Operation::Messages | Operation::ReadBack => self.push_message(&mut body, self.sent),
+            Operation::Messages
+            | Operation::Topic
+            | Operation::Ordered { .. }
+            | Operation::Pull
+            | Operation::Reply
+            | Operation::ReadBack => self.push_message(&mut body, self.sent),
             Operation::Batch(size) => {
                 body.push_str(r#"{"messages":["#);
                 for item in 0..size {
@@ -290,14 +338,22 @@ impl LoadClient for Client {
             return Err(failure_reason(&reply));
         }
         match self.operation {
-            Operation::Messages | Operation::ReadBack => {
+            Operation::Messages
+            | Operation::Ordered { .. }
+            | Operation::Pull
+            | Operation::Reply
+            | Operation::ReadBack => {
                 let id = message_id(&reply.body).ok_or("a 2xx answer without an id")?;
                 self.ledger.lock().accept(id, source::instant());
                 if self.operation == Operation::ReadBack {
                     self.read(id).await?;
                 }
+                if self.operation == Operation::Reply && reply.status != StatusCode::OK {
+                    return Err("no reply in time".to_owned());
+                }
                 Ok(1)
             }
+            Operation::Topic => record_copies(&reply.body, &self.subscribers, &self.ledger),
             Operation::Batch(_) => record_batch(&reply.body, &self.ledger),
             Operation::Control | Operation::Reads { .. } => Ok(1),
         }
@@ -321,6 +377,17 @@ pub(super) fn message_id(body: &[u8]) -> Option<u128> {
         id: uuid::Uuid,
     }
     serde_json::from_slice::<Accepted>(body).ok().map(|accepted| accepted.id.as_u128())
+}
+
+/// Records the copies that an accepted publication promises.
+fn record_copies(body: &[u8], subscribers: &[String], ledger: &SharedLedger) -> Result<u64, String> {
+    let AcceptedView { id, created_at, .. } =
+        serde_json::from_slice(body).map_err(|_| "a 2xx answer without an id")?;
+    let now = source::instant();
+    for subscriber in subscribers {
+        ledger.lock().accept(copy_id(id, created_at, subscriber).0.as_u128(), now);
+    }
+    Ok(subscribers.len() as u64)
 }
 
 /// Records every accepted message of a batch; fails if any was refused.

@@ -1,0 +1,79 @@
+//! Consumers that pull the messages of the targets, record them in the ledger, and acknowledge them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::{Method, Uri};
+use message_hub_client::{AckBatchInput, Call, ReceivedBatch, source};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::steady::{REQUEST_TIMEOUT, failure_reason};
+use super::{Connection, Error, Harness, SharedLedger};
+
+const CONSUMERS_PER_TARGET: usize = 2;
+const RECEIVE: &str = r#"{"max":100,"wait_seconds":5}"#;
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Running consumers; they stop when this is dropped.
+pub(super) struct Consumers {
+    failures: Arc<Mutex<BTreeMap<String, u64>>>,
+    _tasks: JoinSet<()>,
+}
+
+impl Consumers {
+    /// Changes the targets to the mode `pull`, and starts their consumers.
+    pub(super) async fn start(harness: &Harness) -> Result<Self, Error> {
+        for target in &harness.targets {
+            let body = json!({ "name": target, "delivery": { "mode": "pull" } });
+            harness.client.send(Call::post("/api/v1/services/register").json(body.to_string())).await?;
+        }
+        let failures: Arc<Mutex<BTreeMap<String, u64>>> = Arc::default();
+        let mut tasks = JoinSet::new();
+        let connections = harness.connections(harness.targets.len() * CONSUMERS_PER_TARGET)?;
+        for (mut connection, target) in connections.into_iter().zip(harness.targets.iter().cycle()) {
+            let path = format!("/api/v1/services/{target}/receive");
+            let path: Uri = path.parse().map_err(|error| Error::Usage(format!("{path}: {error}")))?;
+            let ledger = Arc::clone(&harness.ledger);
+            let failures = Arc::clone(&failures);
+            tasks.spawn(async move {
+                loop {
+                    if let Err(reason) = consume(&mut connection, &path, &ledger).await {
+                        *failures.lock().entry(format!("consumer: {reason}")).or_default() += 1;
+                        tokio::time::sleep(RETRY_BACKOFF).await;
+                    }
+                }
+            });
+        }
+        Ok(Self { failures, _tasks: tasks })
+    }
+
+    /// Stops them. Returns their failed calls, by reason.
+    pub(super) fn stop(self) -> BTreeMap<String, u64> {
+        self.failures.lock().clone()
+    }
+}
+
+/// Receives one batch. Its messages count as delivered once the ack is answered.
+async fn consume(connection: &mut Connection, receive: &Uri, ledger: &SharedLedger) -> Result<(), String> {
+    let body = post(connection, receive, RECEIVE.into()).await?;
+    let batch: ReceivedBatch<'_> = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+    if batch.messages.is_empty() {
+        return Ok(());
+    }
+    let acks = AckBatchInput { ids: batch.messages.iter().map(|message| message.id).collect() };
+    let acked =
+        post(connection, &Uri::from_static("/api/v1/messages/ack"), json!(acks).to_string().into()).await;
+    // An ack whose response is lost may have ended them, too.
+    let now = source::instant();
+    acks.ids.iter().for_each(|id| ledger.arrive(id.0.as_u128(), now));
+    acked.map(drop)
+}
+
+async fn post(connection: &mut Connection, path: &Uri, body: Bytes) -> Result<Bytes, String> {
+    let response = connection.request(Method::POST, path, None, body, REQUEST_TIMEOUT).await?;
+    if response.status.is_success() { Ok(response.body) } else { Err(failure_reason(&response)) }
+}

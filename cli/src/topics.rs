@@ -1,0 +1,177 @@
+//! `topics`: creates topics, and subscribes services to them.
+
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
+use clap_complete::ArgValueCompleter;
+use hub_core::id::ServiceName;
+use message_hub_client::{Answer, Call, SubscriptionInput, SubscriptionView, TopicPage, TopicView};
+use serde_json::json;
+
+use super::args::ClientArgs;
+use super::messages::PageArgs;
+use super::{Exit, Failure, Output, arg_parsers, completers, output};
+
+const BASE: &str = "/api/v1/topics";
+const SUBSCRIPTION_TITLES: [&str; 3] = ["SUBSCRIBER", "TYPES", "METADATA"];
+
+/// Create topics, and subscribe services to them.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "To publish: message-hub messages send --topic TOPIC --type TYPE --content JSON")]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create a topic. A repeat changes nothing.
+    Create(TopicName),
+    /// List topics.
+    List(PageArgs),
+    /// Show a topic and its subscriptions.
+    Get(TopicName),
+    /// Delete a topic with its subscriptions.
+    Delete {
+        #[command(flatten)]
+        name: TopicName,
+        /// Delete it without a question.
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
+    /// Subscribe a service to a topic, or replace its filters.
+    Subscribe {
+        #[command(flatten)]
+        name: SubscriptionName,
+        /// Only this type of message, in which * stands for any characters; separate several by commas, or repeat it.
+        #[arg(long = "type", value_name = "PATTERN")]
+        types: Vec<String>,
+        /// Only with this entry of the metadata; repeat a name to allow several values.
+        #[arg(long, value_name = "NAME=VALUE", value_parser = parse_entry)]
+        metadata: Vec<(String, String)>,
+    },
+    /// End the subscription of a service.
+    Unsubscribe(SubscriptionName),
+}
+
+#[derive(Debug, clap::Args)]
+struct TopicName {
+    /// The topic.
+    #[arg(add = ArgValueCompleter::new(completers::topics))]
+    topic: ServiceName,
+}
+
+impl TopicName {
+    fn path(&self) -> String {
+        format!("{BASE}/{}", self.topic)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+struct SubscriptionName {
+    #[command(flatten)]
+    topic: TopicName,
+    /// The subscriber.
+    #[arg(add = ArgValueCompleter::new(completers::services))]
+    service: ServiceName,
+}
+
+impl SubscriptionName {
+    fn path(&self) -> String {
+        format!("{}/subscriptions/{}", self.topic.path(), self.service)
+    }
+}
+
+fn parse_entry(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("must be NAME=VALUE, such as region=eu")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let client = args.client.client()?;
+    let output = args.client.output();
+    match args.command {
+        Command::Create(name) => show(output, &client.send(Call::put(name.path())).await?),
+        Command::Get(name) => show(output, &client.send(Call::get(name.path())).await?),
+        Command::List(page) => {
+            let mut path = BASE.to_owned();
+            page.push(&mut path);
+            show_page(output, &client.send(Call::get(path)).await?)
+        }
+        Command::Delete { name, yes } => {
+            let topic = &name.topic;
+            if !yes
+                && output::can_prompt()
+                && !output::confirm(&format!("Delete {topic} with all its subscriptions?"))?
+            {
+                output::note("nothing was changed");
+                return Err(Failure::Reported(Exit::Refused));
+            }
+            client.send(Call::delete(name.path())).await?;
+            output::note(&format!("deleted {topic}. Copies that exist are still delivered"));
+            Ok(())
+        }
+        Command::Subscribe { name, types, metadata } => {
+            let response = client
+                .send(Call::put(name.path()).json(json!(filters(&types, metadata)).to_string()))
+                .await?;
+            output.rows(&SUBSCRIPTION_TITLES, &[subscription_row(&response.json()?)], &response.json()?)
+        }
+        Command::Unsubscribe(name) => {
+            client.send(Call::delete(name.path())).await?;
+            output::note(&format!("unsubscribed {}. Copies that exist are still delivered", name.service));
+            Ok(())
+        }
+    }
+}
+
+fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionInput {
+    let mut metadata: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, value) in entries {
+        metadata.entry(name).or_default().push(value);
+    }
+    SubscriptionInput {
+        message_types: arg_parsers::split_list(types).into_iter().map(str::to_owned).collect(),
+        metadata,
+    }
+}
+
+fn show(output: Output, response: &Answer) -> Result<(), Failure> {
+    output.item(&response.body, &[("topic", "/name"), ("paused", "/paused"), ("created", "/created_at")])?;
+    if !output.is_table() {
+        return Ok(());
+    }
+    let TopicView { name, subscriptions, .. } = response.json()?;
+    if subscriptions.is_empty() {
+        output::note(&format!(
+            "nobody gets its publications yet: message-hub topics subscribe {name} SERVICE"
+        ));
+    }
+    output::nested_table(SUBSCRIPTION_TITLES, subscriptions.iter().map(subscription_row).collect())
+}
+
+fn show_page(output: Output, response: &Answer) -> Result<(), Failure> {
+    if !output.is_table() {
+        return output.page(&response.body, &[]);
+    }
+    let TopicPage { items, next_cursor } = response.json()?;
+    let summary = |topic: &TopicView| {
+        let subscribers: Vec<_> = topic.subscriptions.iter().map(|one| &one.service).collect();
+        json!({ "name": topic.name, "paused": topic.paused, "subscribers": subscribers })
+    };
+    let page = json!({ "items": items.iter().map(summary).collect::<Vec<_>>(), "next_cursor": next_cursor });
+    output.page(
+        &page.to_string().into(),
+        &[("TOPIC", "/name"), ("PAUSED", "/paused"), ("SUBSCRIBERS", "/subscribers")],
+    )
+}
+
+fn subscription_row(subscription: &SubscriptionView) -> Vec<String> {
+    let SubscriptionView { service, message_types, metadata } = subscription;
+    let types = if message_types.is_empty() { "*".to_owned() } else { message_types.join(", ") };
+    let entries: Vec<_> =
+        metadata.iter().map(|(name, values)| format!("{name}={}", values.join("|"))).collect();
+    vec![service.clone(), types, entries.join(", ")]
+}
