@@ -221,6 +221,16 @@ impl Node {
         Ok(kill_process(self.pid()?, signal)?)
     }
 
+    /// The most memory that the process has had resident, in bytes.
+    ///
+    /// # Errors
+    /// The node does not run.
+    pub fn peak_memory(&self) -> anyhow::Result<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid()?.as_raw_nonzero()))?;
+        let kibibytes = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+        Ok(kibibytes.context("no peak in the status")?.trim().parse::<u64>()? << 10)
+    }
+
     fn pid(&self) -> anyhow::Result<Pid> {
         let pid = self.child.as_ref().and_then(Child::id).context("the node does not run")?;
         Pid::from_raw(pid.try_into()?).context("a process has a number")

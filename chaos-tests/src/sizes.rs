@@ -51,6 +51,10 @@ pub struct Sizes {
     pub beside_held: usize,
     /// Messages that wait for an unavailable service.
     pub backlog: usize,
+    /// Bytes of a publication to 100 subscribers.
+    pub publication_bytes: usize,
+    /// Callers that wait for replies at one node.
+    pub waiters: usize,
     /// Dead letters that one job replays, how many a second, and how often its leader is killed.
     pub job: (usize, usize, usize),
     /// Deliveries that must not add a log entry.
@@ -101,6 +105,8 @@ const SHORT: Sizes = Sizes {
     burst: 2_000,
     beside_held: 300,
     backlog: 1_000,
+    publication_bytes: 100 << 10,
+    waiters: 200,
     job: (1_000, 200, 1),
     deliveries: 500,
     services: 20,
@@ -139,6 +145,8 @@ const LONG: Sizes = Sizes {
     burst: 10_000,
     beside_held: 60_000,
     backlog: 1_000_000,
+    publication_bytes: 3 << 20,
+    waiters: 1_000,
     job: (100_000, 2_000, 2),
     deliveries: 100_000,
     services: 1_000,

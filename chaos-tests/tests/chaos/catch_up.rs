@@ -1,5 +1,6 @@
 //! A follower that was down catches up.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,9 +8,11 @@ use anyhow::Context;
 use hub_chaos_tests::cluster::{Cluster, Group};
 use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
-use hub_chaos_tests::{scenario, wait};
+use hub_chaos_tests::test_dir::TestDir;
+use hub_chaos_tests::{program, scenario, wait};
 
 use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver};
+use crate::upgrade::released_cluster;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 /// So few that most messages get a log entry of their own, which makes the log long soon.
@@ -19,16 +22,17 @@ async fn messages_group(cluster: &Cluster, node: usize) -> anyhow::Result<Group>
     Ok(cluster.view(node).await?.groups.messages()?.clone())
 }
 
-/// Keeps a follower down while messages are accepted, `until` the leader's group is as wanted. Then starts it again, and checks
-/// that it catches up: by a snapshot if it `installs` one, otherwise by the log.
+/// Keeps a follower down while messages are accepted, `until` the leader's group is as wanted. Then starts it with `program`,
+/// and checks that it catches up: by a snapshot if it `installs` one, otherwise by the log.
 fn comes_back(
     name: &str,
-    settings: &[&str],
+    start: impl AsyncFnOnce(&TestDir) -> anyhow::Result<Cluster>,
+    program: &Path,
     until: fn(&Group, u64) -> bool,
     installs: bool,
 ) -> anyhow::Result<()> {
     scenario::run_concurrently(name, async |folder| {
-        let mut cluster = Cluster::start(folder, 3, settings).await?;
+        let mut cluster = start(folder).await?;
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Arc::new(Ledger::default());
         let leader = cluster.messages_leader().await?;
@@ -51,6 +55,7 @@ fn comes_back(
         })
         .await?;
         load.finish().await;
+        cluster.nodes.get_mut(follower).context("no such node")?.set_program(program);
         cluster.restart(follower).await?;
         wait::until("the follower has caught up", CATCH_UP_TIMEOUT, async || {
             Ok((messages_group(&cluster, follower).await?.applied_index >= end).then_some(()))
@@ -78,14 +83,37 @@ async fn snapshots_installed(cluster: &Cluster, node: usize) -> anyhow::Result<u
     Ok(value.parse::<f64>()? as u64)
 }
 
+async fn new_cluster(dir: &TestDir) -> anyhow::Result<Cluster> {
+    Cluster::start(dir, 3, &[]).await
+}
+
+/// All nodes run this version, and the upgrade is not finished.
+async fn upgraded_cluster(dir: &TestDir) -> anyhow::Result<Cluster> {
+    let mut cluster = released_cluster(dir, &[]).await?;
+    cluster.kill_all().await?;
+    for node in &mut cluster.nodes {
+        node.set_program(&program::message_hub()?);
+    }
+    cluster.restart_all().await?;
+    Ok(cluster)
+}
+
+fn purged_past(group: &Group, had: u64) -> bool {
+    group.purged_index > had
+}
+
 #[test]
 fn by_the_log() -> anyhow::Result<()> {
     let not_purged = |group: &Group, had: u64| group.last_log_index > had + 10 && group.purged_index <= had;
-    comes_back("catch-up-log", &[], not_purged, false)
+    comes_back("catch-up-log", new_cluster, &program::message_hub()?, not_purged, false)
 }
 
 #[test]
 fn by_a_snapshot() -> anyhow::Result<()> {
-    let purged_past = |group: &Group, had: u64| group.purged_index > had;
-    comes_back("catch-up-snapshot", &[], purged_past, true)
+    comes_back("catch-up-snapshot", new_cluster, &program::message_hub()?, purged_past, true)
+}
+
+#[test]
+fn the_released_version_installs_a_snapshot_of_this_one() -> anyhow::Result<()> {
+    comes_back("catch-up-released", upgraded_cluster, &program::released()?, purged_past, true)
 }

@@ -12,6 +12,7 @@ mod leader_stability;
 mod ledger;
 mod low_disk;
 mod node_replacement;
+mod patterns;
 mod power_cut;
 mod small_volume;
 mod support;

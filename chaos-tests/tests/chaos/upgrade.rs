@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use hub_chaos_tests::client::ApiResponse;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
@@ -13,7 +14,7 @@ use hub_chaos_tests::servers::{Backends, ServerSet};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{program, scenario, shim};
 use hyper::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::{TARGETS, accepted, finish_and_verify, receiver};
 
@@ -35,17 +36,26 @@ fn an_upgrade_goes_both_ways_on_postgres() -> anyhow::Result<()> {
     })
 }
 
-async fn upgrade(dir: &TestDir, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
-    let old = program::released()?;
-    let new = program::message_hub()?;
+/// Three nodes of the released version.
+pub(crate) async fn released_cluster(
+    dir: &TestDir,
+    environment: &[(&'static str, String)],
+) -> anyhow::Result<Cluster> {
+    let released = program::released()?;
     let library = shim::compile(dir.path())?;
     let nodes = (1..=3).map(|number| {
         let mut node = Node::new(number, &library, dir.path(), &[])?;
         environment.iter().for_each(|(name, value)| node.set_env(name, value));
-        node.set_program(&old);
+        node.set_program(&released);
         anyhow::Ok(node)
     });
-    let mut cluster = Cluster::from_nodes(nodes.collect::<Result<_, _>>()?).await?;
+    Cluster::from_nodes(nodes.collect::<Result<_, _>>()?).await
+}
+
+async fn upgrade(dir: &TestDir, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
+    let old = program::released()?;
+    let new = program::message_hub()?;
+    let mut cluster = released_cluster(dir, environment).await?;
     let receiver = receiver(&cluster, Duration::ZERO).await?;
     let ledger = Arc::new(Ledger::default());
     let load = Load::paced(&cluster.client, cluster.urls()?, &TARGETS, LOAD, &ledger);
@@ -63,14 +73,46 @@ async fn upgrade(dir: &TestDir, environment: &[(&'static str, String)]) -> anyho
         }
     }
     anyhow::ensure!(oldest_version(&cluster).await? == released, "it has finished by itself");
+    for response in use_new_features(&cluster).await? {
+        anyhow::ensure!(
+            response.status == 422 && response.body.to_string().contains("upgrade --finish"),
+            "{response:?}"
+        );
+    }
     for node in 0..cluster.nodes.len() {
         anyhow::ensure!(finish(&cluster, node).await? == 200, "node {} does not finish", node + 1);
     }
     accepted(&ledger, ledger.accepted() + MESSAGES_PER_STEP).await?;
     anyhow::ensure!(oldest_version(&cluster).await? != released, "the formats are still the old ones");
+    for response in use_new_features(&cluster).await? {
+        response.success()?;
+    }
     refuses(&mut cluster, &old).await?;
     restart(&mut cluster, 0, &new, &ledger).await?;
     finish_and_verify(&cluster, load, &ledger, &receiver).await
+}
+
+/// Makes the calls that need the formats of version 0.3.
+async fn use_new_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiResponse>> {
+    let url = cluster.urls()?.first().cloned().context("a node")?;
+    let message = |field: &str, value: Value| json!({ "target_service": TARGETS[0], "message_type": "t", "content": 1, field: value });
+    let mut responses = Vec::new();
+    for (method, path, body) in [
+        (
+            Method::POST,
+            "services/register",
+            Some(json!({ "name": "puller", "delivery": { "mode": "pull" } })),
+        ),
+        (Method::PUT, "topics/events", None),
+        (Method::PUT, "topics/events/subscriptions/puller", None),
+        (Method::POST, "messages", Some(message("ordering_key", json!("key")))),
+        (Method::POST, "messages", Some(message("keep_reply", json!(true)))),
+        (Method::POST, "services/puller/receive", None),
+    ] {
+        responses
+            .push(cluster.client.call(method, &format!("{url}/api/v1/{path}"), None, body.as_ref()).await?);
+    }
+    Ok(responses)
 }
 
 /// Restarts a node with this program, and lets the cluster work for a while.

@@ -1,0 +1,75 @@
+//! Calls the nodes in turn, and repeats a call at the next node as a client should.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::Context;
+use hub_chaos_tests::client::{ApiResponse, Client};
+use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
+use hub_chaos_tests::wait;
+use hyper::Method;
+use serde_json::{Value, json};
+
+pub(super) struct Api {
+    client: Client,
+    urls: Vec<String>,
+    calls: AtomicUsize,
+}
+
+impl Api {
+    pub(super) fn new(cluster: &Cluster) -> anyhow::Result<Self> {
+        Ok(Self { client: cluster.client.clone(), urls: cluster.urls()?, calls: AtomicUsize::new(0) })
+    }
+
+    /// The first response that is not 503 or 504.
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> anyhow::Result<ApiResponse> {
+        wait::until(path, READY_TIMEOUT, async || {
+            let url = self
+                .urls
+                .get(self.calls.fetch_add(1, Ordering::Relaxed) % self.urls.len())
+                .context("a node")?;
+            let response =
+                self.client.call(method.clone(), &format!("{url}/api/v1{path}"), None, body).await?;
+            anyhow::ensure!(!matches!(response.status, 503 | 504), "{response:?}");
+            Ok(Some(response))
+        })
+        .await
+    }
+
+    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        Ok(self.call(Method::GET, path, None).await?.success()?.body)
+    }
+
+    pub(super) async fn put(&self, path: &str) -> anyhow::Result<()> {
+        self.call(Method::PUT, path, None).await?.success().map(drop)
+    }
+
+    pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<ApiResponse> {
+        self.call(Method::POST, path, Some(body)).await?.success()
+    }
+
+    pub(super) async fn register_pull(&self, name: &str) -> anyhow::Result<()> {
+        let retry = json!({ "base_ms": 1_000, "cap_ms": 2_000, "max_retries": 100 });
+        self.post(
+            "/services/register",
+            &json!({ "name": name, "delivery": { "mode": "pull" }, "retry": retry }),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Waits up to five seconds for messages.
+    pub(super) async fn receive(&self, service: &str, lease_seconds: u32) -> anyhow::Result<Vec<Value>> {
+        let body = json!({ "max": 100, "lease_seconds": lease_seconds, "wait_seconds": 5 });
+        let mut response = self.post(&format!("/services/{service}/receive"), &body).await?;
+        Ok(serde_json::from_value(response.body["messages"].take())?)
+    }
+}
+
+pub(super) fn message_path(message: &Value) -> anyhow::Result<String> {
+    Ok(format!("/messages/{}", message["id"].as_str().context("a message has an id")?))
+}

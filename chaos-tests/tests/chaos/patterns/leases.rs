@@ -1,0 +1,53 @@
+//! All nodes die during a long job whose caller waits for the reply.
+
+use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
+use hub_chaos_tests::servers::{Backends, ServerSet};
+use hub_chaos_tests::{scenario, wait};
+use serde_json::json;
+
+use super::api::{Api, message_path};
+
+#[test]
+fn a_lease_survives_all_nodes_and_the_repeat_of_its_caller_gets_the_reply() -> anyhow::Result<()> {
+    scenario::run_concurrently("lease", async |dir| long_job(Cluster::start(dir, 3, &[]).await?).await)
+}
+
+#[test]
+fn a_lease_and_its_reply_survive_all_nodes_on_all_three_servers() -> anyhow::Result<()> {
+    scenario::run_concurrently("lease-servers", async |dir| {
+        let backends = Backends::find(ServerSet::Everything).await?;
+        long_job(Cluster::start_with(dir, 3, &[], &backends.environment()).await?).await
+    })
+}
+
+async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {
+    let api = Api::new(&cluster)?;
+    api.register_pull("worker").await?;
+    let request =
+        json!({ "target_service": "worker", "message_type": "job", "content": 1, "idempotency_key": "job" });
+    let caller = cluster.client.with_timeout(READY_TIMEOUT);
+    let url = format!("{}/api/v1/messages?wait=60", cluster.urls()?.remove(0));
+    let work = async {
+        let job = wait::until("the job arrives", READY_TIMEOUT, async || {
+            Ok(api.receive("worker", 30).await?.pop())
+        })
+        .await?;
+        let extension = json!({ "attempt": job["attempt"], "seconds": 12 * 3600 });
+        api.post(&format!("{}/extend", message_path(&job)?), &extension).await?;
+        cluster.kill_all().await?;
+        anyhow::Ok(job)
+    };
+    let (cut_off, job) = tokio::join!(caller.post(&url, &request), work);
+    anyhow::ensure!(cut_off.is_err(), "the caller did not wait until its node died: {cut_off:?}");
+    let job = job?;
+    let path = message_path(&job)?;
+
+    cluster.restart_all().await?;
+    anyhow::ensure!(api.receive("worker", 30).await?.is_empty(), "the job was handed out again");
+    // Only the holder of the lease can extend it.
+    api.post(&format!("{path}/extend"), &json!({ "attempt": job["attempt"], "seconds": 60 })).await?;
+    let ack = async { api.post(&format!("{path}/ack"), &json!({ "reply": "done" })).await };
+    let (repeat, _) = tokio::try_join!(api.post("/messages?wait=60", &request), ack)?;
+    anyhow::ensure!(repeat.body["id"] == job["id"] && repeat.body["reply"]["body"] == "done", "{repeat:?}");
+    Ok(())
+}
