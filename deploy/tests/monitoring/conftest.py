@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -47,11 +48,27 @@ def scene(stack: ExitStack, factory: pytest.TempPathFactory, name: str, environm
     command(nodes[0], "services", "register", "search", f"http://{nowhere()}")
     begin = ("transactions", "begin", "--one-shot", "--participant", "story", "--participant", "character")
     command(nodes[0], *begin)
+    use_patterns(nodes)
     stack.enter_context(load(nodes, ["story", "character", "story", "billing", "search"]))
     prometheus = stack.enter_context(watching(folder / "prometheus", nodes))
     for shown in ("rate(hub_service_attempts_total[10s]) > 0", "hub_service_dead_letters > 0"):
         until(f"there is {shown}", lambda shown=shown: bool(prometheus.query(shown)))  # type: ignore[misc]
     return Scene(nodes, prometheus)
+
+
+def use_patterns(nodes: list[Node]) -> None:
+    """Publishes, pulls, retries a key, and waits for a reply, at each node."""
+    command(nodes[0], "services", "register", "mailer", "--mode", "pull")
+    command(nodes[0], "topics", "create", "events")
+    command(nodes[0], "topics", "subscribe", "events", "mailer")
+    send = ("messages", "send", "--sender", "story", "--type", "tested", "--content", "1")
+    for node in nodes:
+        command(node, *send, "--topic", "events", "--ordering-key", node.rest)
+        received = command(node, "messages", "receive", "mailer", "--wait", "1m", "--output", "json")
+        (message,) = json.loads(received)["messages"]
+        command(node, "messages", "nack", message["id"], "--attempt", "1", "--delay", "1h")
+        command(node, "messages", "ack", message["id"])
+        command(node, *send, "--target", "character", "--wait", "1m")
 
 
 def register(node: Node, services: dict[str, Service]) -> None:

@@ -19,7 +19,17 @@ QUIET = (
     "--disable-sync",
     "--no-first-run",
 )
-PAGES = ("", "/messages", "/dead-letters", "/services", "/breakers", "/transactions", "/cluster", "/audit")
+PAGES = (
+    "",
+    "/messages",
+    "/dead-letters",
+    "/services",
+    "/topics",
+    "/breakers",
+    "/transactions",
+    "/cluster",
+    "/audit",
+)
 
 
 @contextmanager

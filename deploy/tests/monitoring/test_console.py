@@ -24,10 +24,13 @@ NASTY = '=1+1<script>document.title="taken"</script>"\'>&amp;{{ 7*7 }}\u202eabc'
 SCOPES = (
     "messages:send",
     "messages:read",
+    "messages:receive",
     "messages:track",
     "messages:admin",
     "services:register",
     "services:read",
+    "topics:manage",
+    "topics:subscribe",
     "transactions",
     "breakers:admin",
     "cluster:admin",
@@ -188,7 +191,31 @@ def test_a_message_is_found_by_its_order_number(browser: Browser, nodes: list[No
 
 
 @pytest.fixture(scope="module")
-def everything(nodes: list[Node]) -> tuple[str, ...]:
+def publication(nodes: list[Node]) -> str:
+    """The second publication of a key. Its copy waits behind that of the first, which nobody pulls."""
+    command(nodes[0], "services", "register", "printer", "--mode", "pull")
+    command(nodes[0], "topics", "create", "news")
+    command(nodes[0], "topics", "subscribe", "news", "printer", "--type", "*", "--type", NASTY)
+    message = {"sender_service": "shop", "topic": "news", "message_type": "t", "ordering_key": NASTY}
+    post(nodes[0], "/messages", {**message, "content": 1})
+    second = str(post(nodes[0], "/messages", {**message, "content": 2})["id"])
+    until("it is fanned out", lambda: status(nodes[0], second) == "delivered")
+    return second
+
+
+def test_a_publication_leads_to_its_copy_and_to_the_messages_of_its_key(
+    browser: Browser, nodes: list[Node], publication: str
+) -> None:
+    page = opened(browser, nodes[0].rest)
+    page.goto(f"/ui/messages/{publication}")
+    page.get_by_role("link", name="printer").click()
+    expect(page.locator(f"a[href$='/ui/messages/{publication}']")).to_be_visible()
+    page.locator("a[href*='ordering_key=']").first.click()
+    expect(page.locator("#list tbody tr")).to_have_count(2)
+
+
+@pytest.fixture(scope="module")
+def everything(nodes: list[Node], publication: str) -> tuple[str, ...]:
     """The paths of all pages, with something to show on each."""
     rejects = Service(lambda _path: 400)
     register(nodes[0], {"archive": rejects})
@@ -196,7 +223,8 @@ def everything(nodes: list[Node]) -> tuple[str, ...]:
     until("the hub gives up", lambda: status(nodes[0], message) == "dead_letter")
     command(nodes[0], "services", "pause", "archive", "--reason", NASTY)
     begun = json.loads(command(nodes[0], "transactions", "begin", "--timeout", "10m", "--output", "json"))
-    return (*PAGES, f"/messages/{message}", "/services/archive", f"/transactions/{begun['id']}")
+    of_topic = (f"/messages/{publication}", "/services/news", "/services/printer")
+    return (*PAGES, f"/messages/{message}", "/services/archive", f"/transactions/{begun['id']}", *of_topic)
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (360, "dark")])
@@ -217,7 +245,7 @@ def test_reading_needs_no_script(browser: Browser, nodes: list[Node], everything
     for path in everything:
         answer = page.goto(f"/ui{path}")
         assert answer is not None and answer.status == 200, path
-    page.goto(f"/ui{everything[8]}")
+    page.goto(f"/ui{everything[len(PAGES)]}")
     expect(page.locator(".json").first).to_contain_text("=1+1<script>")
     expect(page.locator(".timeline")).to_contain_text("answered 400")
 

@@ -25,6 +25,7 @@ OF_THE_CLUSTER = (
     "hub_held_message_oldest_undecided_seconds",
     "hub_raft_follower_lag_entries",
     "hub_rabbitmq_queue_messages",
+    "hub_topic_",
     "ALERTS",
 )
 
