@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::http::Method;
 use hub_api::{DeliveredMessage, ParticipantCall};
 use hub_core::id::ServiceName;
+use hub_core::message::Extras;
 use hub_core::message::HoldKind;
 use hub_core::port::{Clock, HeldMessage};
 use hub_core::registry::{Instance, Service};
@@ -16,7 +17,6 @@ use hub_outbound::participant::{Callback, check_back_request};
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness};
-use crate::participants::finish_upgrade;
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-vendor=value";
 
@@ -42,17 +42,22 @@ fn operations(document: &Value) -> impl Iterator<Item = (Method, &str, &str, &Va
 
 /// A cluster where the service of the examples exists.
 async fn harness() -> Harness {
-    let harness = Harness::new();
+    let harness = Harness::with_all_modes(|_| {}).await;
     harness.register("demo").await;
-    finish_upgrade(&harness);
     harness
 }
 
 /// Fills a path with names and ids that exist.
 async fn fill_path(harness: &Harness, path: &str) -> String {
+    let path = path.replace("topics/{name}", "topics/orders").replace("{name}/receive", "printer/receive");
     let mut path = path.replace("{name}", "demo").replace("{service}", "demo").replace("{branch}", "demo");
     if path.contains("/instances/{id}") {
         path = path.replace("{id}", "demo.test-9000");
+    }
+    if path.contains("/messages/{id}/") {
+        let sent = harness.send("", json!({"target_service": "printer"})).await.expect(202).json();
+        harness.call(Call::post("/api/v1/services/printer/receive").admin()).await.expect(200);
+        path = path.replace("{id}", sent["id"].as_str().unwrap());
     }
     if path.contains("/jobs/{id}") {
         let folder = path.split("/{id}").next().unwrap();
@@ -140,7 +145,9 @@ async fn the_values_of_requests_are_those_that_the_program_takes() {
             rig.call(call).await.expect(400);
         }
     }
-    finish_upgrade(&rig);
+
+    // A participant of an open transaction could not change its mode.
+    let rig = harness().await;
     for (group, schema, field) in [
         ("delivery", "DeliveryInput", "mode"),
         ("delivery", "DeliveryInput", "idempotency_key"),
@@ -151,7 +158,8 @@ async fn the_values_of_requests_are_those_that_the_program_takes() {
         assert!(!values.is_empty(), "{schema}");
         for value in values.into_iter().chain([json!("other")]) {
             let status = if value == "other" { 422 } else { 200 };
-            let body = json!({"name": "demo", "url": "http://demo.test:9000", group: {field: value}});
+            let url = (value != "pull").then_some("http://demo.test:9000");
+            let body = json!({"name": "demo", "url": url, group: {field: value}});
             rig.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(status);
         }
     }
@@ -185,10 +193,10 @@ fn check(document: &Value, webhook: &str, call: &hub_outbound::Call) {
 async fn services_get_the_calls_that_the_document_describes() {
     let document = document();
     let rig = harness().await;
-    finish_upgrade(&rig);
+
     let message = json!({
         "sender_service": "demo", "target_service": "demo", "message_type": "greeting", "content": {"text": "hello"},
-        "metadata": {"correlation_id": "order-7"},
+        "metadata": {"correlation_id": "order-7"}, "ordering_key": "7",
     });
     rig.call(Call::post("/api/v1/messages").admin().json(&message)).await.expect(202);
     let participant = json!({"service": "demo", "metadata": {"amount": 5}});
@@ -201,7 +209,10 @@ async fn services_get_the_calls_that_the_document_describes() {
     let name: ServiceName = "demo".parse().unwrap();
     let service: &Service = state.services.get(&name).unwrap();
     let instance: &Instance = service.instances.values().next().unwrap();
-    let record = rig.fakes.store.records.lock().values().next().unwrap().clone();
+    let mut record = rig.fakes.store.records.lock().values().next().unwrap().clone();
+    let extras =
+        Extras { keep_reply: false, topic: Some(name.clone()), publication_id: Some(record.message.id) };
+    record.message.extras = Some(extras.into());
     let delivery =
         Delivery { message: &record.message, attempt: 1, service, instance, now, context: Some(TRACE) };
     let call = delivery.to_call(patience).unwrap();

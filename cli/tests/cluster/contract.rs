@@ -348,6 +348,42 @@ async fn jobs(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn topics_and_consumers(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
+    let call = async |status, method, path: &str| api.expect_status(status, method, url, path, None).await;
+    let post =
+        async |status, path: &str, body| api.expect_status(status, Method::POST, url, path, Some(body)).await;
+    let topic = format!("/api/v1/topics/{name}-events");
+    let subscription = format!("{topic}/subscriptions/{name}-puller");
+    post(
+        201,
+        "/api/v1/services/register",
+        json!({"name": format!("{name}-puller"), "delivery": {"mode": "pull"}}),
+    )
+    .await?;
+    call(201, Method::PUT, &topic).await?;
+    call(201, Method::PUT, &subscription).await?;
+    call(200, Method::GET, &topic).await?;
+    call(200, Method::GET, "/api/v1/topics").await?;
+
+    let publication = post(202, "/api/v1/messages", message(&format!("{name}-events"))).await?;
+    api.wait_for_status(url, publication["id"].as_str().context("no id")?, "delivered").await?;
+    let received = call(200, Method::POST, &format!("/api/v1/services/{name}-puller/receive")).await?;
+    let id = received["messages"][0]["id"].as_str().context("no copy")?;
+    let copy = format!("/api/v1/messages/{id}");
+    post(200, &format!("{copy}/extend"), json!({"attempt": 1, "seconds": 60})).await?;
+    for status in [200, 409] {
+        post(status, &format!("{copy}/nack"), json!({"attempt": 1})).await?;
+    }
+    call(200, Method::POST, &format!("{copy}/ack")).await?;
+    post(200, "/api/v1/messages/ack", json!({"ids": [id, publication["id"]]})).await?;
+    call(200, Method::GET, &copy).await?;
+    for path in [subscription, topic] {
+        call(204, Method::DELETE, &path).await?;
+        call(404, Method::DELETE, &path).await?;
+    }
+    Ok(())
+}
+
 async fn removal(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let delete = Method::DELETE;
     api.expect_status(204, delete.clone(), url, &format!("/api/v1/services/{name}/instances/one"), None)
@@ -383,6 +419,7 @@ async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result
 
 async fn every_call(api: &Contract, node: &TestNode, name: &str, receiver: &Receiver) -> anyhow::Result<()> {
     services(api, &node.url, name, receiver).await?;
+    topics_and_consumers(api, &node.url, name).await?;
     breakers(api, &node.url, name).await?;
     messages(api, &node.url, name).await?;
     transactions(api, &node.url, name).await?;

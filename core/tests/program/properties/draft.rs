@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hub_core::error::{FieldError, code};
+use hub_core::error::FieldError;
 use hub_core::message::{CheckInput, Draft, Limits, MessageInput, NewMessage};
 use hub_core::time::Timestamp;
 use hub_core::{id::MessageId, message::Priority};
