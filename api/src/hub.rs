@@ -276,6 +276,14 @@ impl Hub {
         Err(Problem::fields(vec![FieldError::invalid(pointer, formats.upgrade_required_message())]))
     }
 
+    /// Fails unless the cluster writes these formats, which the call needs whatever its body.
+    pub(crate) async fn require_formats_for_call(&self, formats: Formats) -> Result<(), Problem> {
+        if self.writes_formats(formats, self.deadline()).await? {
+            return Ok(());
+        }
+        Err(Problem::new(code::INVALID_FIELDS, format!("this call {}", formats.upgrade_required_message())))
+    }
+
     /// The target's registration: from the local view or, if missing there, from a fresh one.
     pub(crate) async fn target(
         &self,

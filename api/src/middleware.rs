@@ -323,7 +323,9 @@ fn framework_problem(response: &Response) -> Option<Problem> {
     }
     Some(match status {
         StatusCode::NOT_FOUND => Problem::new(code::NO_ROUTE, "there is nothing at this path"),
-        StatusCode::METHOD_NOT_ALLOWED => Problem::new(code::METHOD, "this path does not support the method"),
+        StatusCode::METHOD_NOT_ALLOWED => {
+            Problem::new(code::METHOD, "this path does not support the method: see the header Allow")
+        }
         StatusCode::PAYLOAD_TOO_LARGE => Problem::new(code::TOO_LARGE, "the body is too large"),
         StatusCode::UNSUPPORTED_MEDIA_TYPE => Problem::new(code::MEDIA_TYPE, "unsupported media type"),
         status if status.is_client_error() => Problem::new(code::BAD_REQUEST, "the request cannot be read"),

@@ -14,13 +14,13 @@ use secrecy::{ExposeSecret, SecretString};
 use super::arg_parsers::{self, Scopes};
 use super::{Failure, output, time_args};
 
+const EXAMPLE: &str = "Example:
+  export MESSAGE_HUB_TOKEN=$(message-hub token --service character \\
+    --scope messages:send,messages:read)";
+
 /// Create an access token.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Scopes: messages:send messages:read messages:track messages:admin services:register \
-services:read transactions breakers:admin cluster:admin\n\nExample:\n  export MESSAGE_HUB_TOKEN=$(message-hub token \
---service character \\\n    --scope messages:send,messages:read)"
-)]
+#[command(after_help = format!("Scopes: {}\n\n{EXAMPLE}", Scope::ALL.map(Scope::as_str).join(" ")))]
 pub(super) struct Args {
     /// The service that the token speaks for.
     #[arg(long, value_name = "NAME")]

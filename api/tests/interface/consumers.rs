@@ -131,7 +131,10 @@ async fn a_nack_and_an_extension_need_the_current_attempt_of_a_consumer() {
         call("nack", json!({"attempt": 1, "reject": true})).await.expect(200).json()["status"],
         "dead_letter"
     );
-    call("nack", json!({"attempt": 2})).await.rejected(code::MESSAGE_CONFLICT);
+    let future = call("nack", json!({"attempt": 2})).await.rejected(code::MESSAGE_CONFLICT);
+    assert!(future.text().contains("has not begun"), "{}", future.text());
+    let empty = harness.call(Call::post(&format!("{path}/nack")).admin()).await;
+    assert_eq!(empty.expect(422).pointers(), ["/attempt"]);
 
     for record in harness.fakes.store.records.lock().values_mut() {
         assert_eq!(record.status, Status::Delivering);

@@ -290,6 +290,9 @@ pub(super) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     }
     output.item(&document.to_string().into(), ITEM)?;
     output.nested_list(&response.body, "/copies", &[("SUBSCRIBER", "/target_service"), ("COPY", "/id")])?;
+    if message.copies.as_ref().is_some_and(Vec::is_empty) {
+        note("no subscription matched, so nobody got a copy");
+    }
     attempts::show(message.attempts.as_deref().unwrap_or_default())
 }
 

@@ -127,7 +127,9 @@ fn show_outcome(output: Output, response: &Answer) -> Result<(), Failure> {
     output.item(&response.body, &columns)?;
     let MessageOutcomeView { id, status, .. } = response.json()?;
     if response.status == 202 {
-        output::note(&format!("no reply yet; to wait longer: message-hub messages get {id} --wait 1m"));
+        output::note(&format!(
+            "no reply yet. To see why: message-hub messages get {id}; add --wait 1m to wait longer"
+        ));
         return Err(Failure::Reported(Exit::Unknown));
     }
     if status == MessageStatus::Delivered { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }

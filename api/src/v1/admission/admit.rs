@@ -322,7 +322,7 @@ const fn v0_3_field(message: &NewMessage, is_publication: bool) -> Option<&'stat
 }
 
 fn unknown_topic(name: &ServiceName) -> Problem {
-    topic_problem(format!("does not exist: `message-hub topics create {name}` creates it"))
+    topic_problem(format!("no topic is named {name}: `message-hub topics list` shows those that exist"))
 }
 
 fn not_a_topic(name: &ServiceName) -> Problem {

@@ -15,7 +15,7 @@ use hub_core::port::Consistency;
 use hub_types::consumer::{ExtendInput, LeaseView, NackInput};
 
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
-use crate::extract::{Caller, Params, message_id, read_body};
+use crate::extract::{Caller, Params, message_id, read_optional_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
@@ -46,7 +46,7 @@ pub(super) async fn nack(
 ) -> Result<Json<LeaseView>, Problem> {
     admit_call(&hub, &caller, params).await?;
     let id = message_id(&id)?;
-    let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
+    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
     let (attempt, nack) = json::read_valid(&body.bytes, |reader| (read_attempt(reader), read_nack(reader)))?;
     let deadline = hub.deadline();
     let (lease, summary) = find_lease(&hub, &caller, id, attempt, deadline).await?;
@@ -82,7 +82,7 @@ pub(super) async fn extend(
 ) -> Result<Json<LeaseView>, Problem> {
     admit_call(&hub, &caller, params).await?;
     let id = message_id(&id)?;
-    let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
+    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
     let (attempt, seconds) = json::read_valid(&body.bytes, |reader| {
         (read_attempt(reader), reader.required_number("seconds", 1, MAX_LEASE.as_secs()).unwrap_or_default())
     })?;
@@ -133,6 +133,10 @@ async fn find_lease(
             Err(Problem::new(code::DEFERRAL_PENDING, detail)
                 .message_id(id)
                 .retry_after(Duration::from_secs(1)))
+        }
+        Err(LeaseRefusal::Lost(status)) if attempt > summary.attempt => {
+            let detail = format!("attempt {attempt} has not begun: send the `attempt` that you received");
+            Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id).message_status(status.as_str()))
         }
         Err(LeaseRefusal::Lost(status)) => Err(lease_lost(id, attempt).message_status(status.as_str())),
     }

@@ -37,7 +37,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 async fn admit_call(hub: &Hub, caller: &Caller, params: Params) -> Result<(), Problem> {
     caller.require_any(&[Scope::MessagesReceive, Scope::MessagesAdmin])?;
     params.finish()?;
-    hub.require_formats(Formats::V0_3, "", hub.deadline()).await
+    hub.require_formats_for_call(Formats::V0_3).await
 }
 
 async fn read_summaries(

@@ -35,7 +35,7 @@ async fn propose(
     resource: String,
     command: Command,
 ) -> Result<ChangeResult, Problem> {
-    hub.require_formats(Formats::V0_3, "", hub.deadline()).await?;
+    hub.require_formats_for_call(Formats::V0_3).await?;
     let work = async { change.propose(hub, command, hub.deadline()).await };
     change.audited(hub, action, resource, work).await
 }

@@ -121,7 +121,8 @@ impl<'a> DeliveryRow<'a> {
             may_have_arrived: *may_have_arrived,
             error_message: error.as_deref().map(text::sanitize),
             bytes: message_bytes(stored),
-            ordering_key: message.ordering_key.as_deref(), // Below all places that the sequence gives out. A user that may only write rows could not advance it.
+            ordering_key: message.ordering_key.as_deref(),
+            // Below all places that the sequence gives out. A user that may only write rows could not advance it.
             place: place.map(|place| place - i64::MAX),
             own_due: database_millis(offset, *own_due),
         }
