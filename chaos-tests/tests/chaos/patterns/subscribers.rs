@@ -3,15 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::routing::post;
-use axum::{Json, Router};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, channel::mpsc};
+use http_body_util::BodyExt;
 use hub_chaos_tests::cluster::Cluster;
-use hyper::{Method, StatusCode};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
 use super::api::Api;
 use super::ledger::{Delivery, Ledger};
@@ -33,25 +37,44 @@ impl Subscribers {
 
     /// Runs until one of them fails.
     pub(super) async fn run(self, api: &Api, ledger: &Arc<Mutex<Ledger>>) -> anyhow::Result<()> {
-        let shared = Arc::clone(ledger);
-        let process = |Json(delivery): Json<Delivery>| async move {
-            if shared.lock().attempt(&delivery) { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR }
-        };
         let (queue, deferred) = mpsc::unbounded();
-        let defer = |Json(delivery): Json<Delivery>| async move {
-            let status = queue
-                .unbounded_send(delivery)
-                .map_or(StatusCode::SERVICE_UNAVAILABLE, |()| StatusCode::ACCEPTED);
-            (status, [("hub-defer", LEASE_SECONDS)])
-        };
-        let router =
-            Router::new().route("/pushed/messages", post(process)).route("/deferring/messages", post(defer));
         let work = deferred.map(Ok).try_for_each_concurrent(None, |delivery| async move {
             tokio::time::sleep(DEFERRED_WORK).await;
             ack_or_nack(api, ledger, delivery).await
         });
-        tokio::try_join!(async { Ok(axum::serve(self.0, router).await?) }, work, pull(api, ledger)).map(drop)
+        tokio::try_join!(serve(self.0, ledger, queue), work, pull(api, ledger)).map(drop)
     }
+}
+
+async fn serve(
+    listener: TcpListener,
+    ledger: &Arc<Mutex<Ledger>>,
+    queue: mpsc::UnboundedSender<Delivery>,
+) -> anyhow::Result<()> {
+    let ledger = Arc::clone(ledger);
+    let service = service_fn(move |request| respond(request, Arc::clone(&ledger), queue.clone()));
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, _) = listener.accept().await?;
+        let builder = auto::Builder::new(TokioExecutor::new());
+        connections.spawn(builder.serve_connection(TokioIo::new(stream), service.clone()).into_owned());
+    }
+}
+
+async fn respond(
+    request: Request<Incoming>,
+    ledger: Arc<Mutex<Ledger>>,
+    queue: mpsc::UnboundedSender<Delivery>,
+) -> anyhow::Result<Response<String>> {
+    let defers = request.uri().path().starts_with("/deferring/");
+    let delivery = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
+    let response = if defers {
+        queue.unbounded_send(delivery)?;
+        Response::builder().status(202).header("hub-defer", LEASE_SECONDS)
+    } else {
+        Response::builder().status(if ledger.lock().attempt(&delivery) { 200 } else { 500 })
+    };
+    Ok(response.body(String::new())?)
 }
 
 async fn pull(api: &Api, ledger: &Mutex<Ledger>) -> anyhow::Result<()> {
