@@ -217,8 +217,14 @@ pub(super) const ALL: &[StringEnum] = &[
     string_enum(
         "DeliveryMode",
         "How a service gets its messages.",
+        &[DeliveryMode::Push.as_str(), DeliveryMode::Pull.as_str()],
+        &[("mode", &["DeliveryInput"])],
+    ),
+    string_enum(
+        "ServiceMode",
+        "How a service gets its messages, or that it is a topic.",
         all!(DeliveryMode: Push, Pull, Topic),
-        &[("mode", &["DeliveryInput", "DeliveryView", "HealthSummary"])],
+        &[("mode", &["DeliveryView", "HealthSummary"])],
     ),
     string_enum(
         "KeyForm",
