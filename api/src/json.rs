@@ -174,12 +174,17 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Takes a string that must be there.
     pub fn required_text(&mut self, name: &str) -> Option<Cow<'a, str>> {
+        self.required(name, Self::text)
+    }
+
+    /// Takes a field with `take`, and reports it if it is missing.
+    fn required<T>(&mut self, name: &str, take: impl FnOnce(&mut Self, &str) -> Option<T>) -> Option<T> {
         let before = self.errors.len();
-        let text = self.text(name);
-        if text.is_none() && self.errors.len() == before && !self.not_an_object {
+        let value = take(self, name);
+        if value.is_none() && self.errors.len() == before && !self.not_an_object {
             self.invalid(name, "is required");
         }
-        text
+        value
     }
 
     /// Takes an object whose values are strings, in its order; duplicate names are reported.
@@ -235,12 +240,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Takes a whole number of `min` to `max` that must be there.
     pub fn required_number(&mut self, name: &str, min: u64, max: u64) -> Option<u64> {
-        let before = self.errors.len();
-        let number = self.number(name, min, max);
-        if number.is_none() && self.errors.len() == before && !self.not_an_object {
-            self.invalid(name, "is required");
-        }
-        number
+        self.required(name, |reader, name| reader.number(name, min, max))
     }
 
     /// Takes an object and reads it with `read`.

@@ -10,7 +10,6 @@ use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, JobCommand, Refusal, Reply};
-use hub_core::error::FieldError;
 use hub_core::job::{Action, Job, JobSpec};
 
 use super::parse::{Requester, job_spec};
@@ -104,12 +103,7 @@ async fn begin(
     if is_dry {
         return preview(hub, &change.caller, &spec).await;
     }
-    if !hub.writes_formats(Formats::V0_2, hub.deadline()).await? {
-        return Err(Problem::fields(vec![FieldError::invalid(
-            "/action",
-            Formats::V0_2.upgrade_required_message(),
-        )]));
-    }
+    hub.require_formats(Formats::V0_2, "/action", hub.deadline()).await?;
     change.reason.clone_from(&spec.reason);
     let action = audit_action(spec.action);
     let target = audit_target(&spec);

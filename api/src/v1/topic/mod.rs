@@ -36,6 +36,6 @@ async fn propose(
     command: Command,
 ) -> Result<ChangeResult, Problem> {
     hub.require_formats_for_call(Formats::V0_3).await?;
-    let work = async { change.propose(hub, command, hub.deadline()).await };
+    let work = change.propose(hub, command, hub.deadline());
     change.audited(hub, action, resource, work).await
 }
