@@ -84,10 +84,10 @@ impl LoadShedder {
     }
 
     /// Stops counting a request that waits for a message; `None` if as many wait as may be in flight.
-    pub(crate) fn begin_wait(self: &Arc<Self>) -> Option<Waiting> {
+    pub(crate) fn begin_wait(self: &Arc<Self>) -> Option<WaitSlot> {
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
         self.gauge.dec();
-        Some(Waiting(Arc::clone(self))).filter(|_| before < self.options.get().max_in_flight)
+        Some(WaitSlot(Arc::clone(self))).filter(|_| before < self.options.get().max_in_flight)
     }
 
     /// Reserves memory for a body, and says whether it is within the limit.
@@ -123,9 +123,9 @@ impl Drop for InFlight {
 
 /// A request that waits for a message.
 #[derive(Debug)]
-pub(crate) struct Waiting(Arc<LoadShedder>);
+pub(crate) struct WaitSlot(Arc<LoadShedder>);
 
-impl Drop for Waiting {
+impl Drop for WaitSlot {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
         self.0.gauge.inc();

@@ -10,7 +10,7 @@ use hub_core::error::code;
 
 use crate::extract::HalfClose;
 use crate::hub::Hub;
-use crate::load::Waiting;
+use crate::load::WaitSlot;
 use crate::problem::Problem;
 
 /// The longest wait, in seconds.
@@ -18,7 +18,7 @@ pub(crate) const MAX_WAIT_SECONDS: u32 = 60;
 
 /// How long a request has waited on purpose. An extension of its response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waited(pub(crate) Duration);
+pub(crate) struct WaitTime(pub(crate) Duration);
 
 /// The right of a request to wait.
 pub(crate) struct LongPoll<'a> {
@@ -26,7 +26,7 @@ pub(crate) struct LongPoll<'a> {
     half_close: HalfClose,
     started: Instant,
     wait: Duration,
-    _slot: Option<Waiting>,
+    _slot: Option<WaitSlot>,
 }
 
 impl<'a> LongPoll<'a> {
@@ -63,7 +63,7 @@ impl<'a> LongPoll<'a> {
     /// Ends the wait, and notes its length in the response.
     pub(crate) fn finish(self, mut response: Response) -> Response {
         let waited = self.hub.clock.instant().saturating_duration_since(self.started);
-        response.extensions_mut().insert(Waited(waited.min(self.wait)));
+        response.extensions_mut().insert(WaitTime(waited.min(self.wait)));
         response
     }
 }

@@ -29,7 +29,7 @@ use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
 use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace, has_current_etag};
 use crate::hub::Hub;
-use crate::long_poll::Waited;
+use crate::long_poll::WaitTime;
 use crate::problem::{PROBLEM_JSON, Problem};
 use crate::request_log::CompletedRequest;
 use crate::sse::{is_stream_request, retry_later_stream};
@@ -283,7 +283,7 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
         (None, _) => {
             let route = context.route();
             let status = response.status();
-            let waited = response.extensions().get().map_or(Duration::ZERO, |Waited(waited)| *waited);
+            let waited = response.extensions().get().map_or(Duration::ZERO, |WaitTime(waited)| *waited);
             hub.metrics.observe_request(
                 route,
                 &context.method,

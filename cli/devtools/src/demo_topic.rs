@@ -9,7 +9,7 @@ use serde_json::json;
 pub const TOPIC: &str = "demo-events";
 /// Each subscriber with its pattern of message types.
 const SUBSCRIBERS: [(&str, &str); 2] = [("demo-audit", "*"), ("demo-mailer", "*.created")];
-const INTERVAL: Duration = Duration::from_secs(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the topic and its subscribers.
 pub(crate) async fn create(client: &Client) -> Result<(), Error> {
@@ -26,7 +26,7 @@ pub(crate) async fn create(client: &Client) -> Result<(), Error> {
 /// Publishes and consumes every second, until it is dropped.
 pub(crate) async fn run(client: Client) {
     for message_type in ["character.created", "character.updated"].into_iter().cycle() {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(PUBLISH_INTERVAL).await;
         // The user kills nodes on purpose. The next round receives what this one has left.
         drop(round(&client, message_type).await);
     }

@@ -23,7 +23,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use super::apply::{self, Effects, MachineState, Partition, WorkingSet, initial_summary};
+use super::apply::{self, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
@@ -284,7 +284,7 @@ impl Writer {
         let mut state = self.state.lock().await;
         state.check()?;
         let State { connection, set, damaged, .. } = &mut *state;
-        let Partition { unwritten, written, committed } = set.partition(ids);
+        let MessageLocations { unwritten, written, committed } = set.locate(ids);
         let mut found = record::messages(connection, &written, damaged).await?;
         found.extend(unwritten.into_iter().map(|message| (message.id, message.to_message())));
         Ok((found, committed))
@@ -298,7 +298,7 @@ impl Writer {
         let mut state = self.state.lock().await;
         state.check()?;
         let State { connection, set, .. } = &mut *state;
-        let Partition { unwritten, written, committed } = set.partition(ids);
+        let MessageLocations { unwritten, written, committed } = set.locate(ids);
         let mut found = record::summaries(connection, &written).await?;
         found.extend(unwritten.into_iter().map(|message| (message.id, initial_summary(message))));
         for (id, summary) in &mut found {

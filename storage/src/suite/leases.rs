@@ -263,12 +263,12 @@ pub(super) async fn a_nack_needs_the_current_lease(harness: &Harness) -> CaseRes
 }
 
 #[derive(Default)]
-struct Heard {
+struct RecordingListener {
     due: Mutex<Vec<ServiceName>>,
     ended: Mutex<Vec<MessageId>>,
 }
 
-impl StoreListener for Heard {
+impl StoreListener for RecordingListener {
     fn on_due(&self, target: &ServiceName) {
         self.due.lock().push(target.clone());
     }
@@ -279,16 +279,16 @@ impl StoreListener for Heard {
 }
 
 pub(super) async fn the_listener_hears_of_due_and_ended_messages(harness: &Harness) -> CaseResult {
-    let heard = Arc::new(Heard::default());
-    harness.consumers.listen(Arc::clone(&heard) as _);
+    let listener = Arc::new(RecordingListener::default());
+    harness.consumers.listen(Arc::clone(&listener) as _);
     let pulled = harness.send_one("puller").await?;
     harness.take_one("puller").await?;
-    ensure!(heard.due.lock().contains(&service("puller")?), "the new message was not reported");
-    ensure!(heard.ended.lock().is_empty(), "an open message was reported as ended");
+    ensure!(listener.due.lock().contains(&service("puller")?), "the new message was not reported");
+    ensure!(listener.ended.lock().is_empty(), "an open message was reported as ended");
 
     harness.ack(pulled).await?;
     let pushed = harness.accept(harness.message(2, "sender", "target")?).await?.id;
     harness.deliver(&harness.claim_one("target").await?).await?;
-    ensure_eq!(heard.ended.lock().clone(), [pulled, pushed], "ended");
+    ensure_eq!(listener.ended.lock().clone(), [pulled, pushed], "ended");
     Ok(())
 }

@@ -25,11 +25,11 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The messages that callers wait for on this node.
 pub struct Watcher {
     clock: Arc<dyn Clock>,
-    watched: Mutex<HashMap<MessageId, Watched>>,
+    watched: Mutex<HashMap<MessageId, WatchEntry>>,
     added: Notify,
 }
 
-struct Watched {
+struct WatchEntry {
     since: Instant,
     next_poll: Instant,
     waiters: usize,
@@ -78,7 +78,7 @@ impl Watcher {
     fn register(&self, id: MessageId) -> Waiter<'_> {
         let now = self.clock.instant();
         let mut watched = self.watched.lock();
-        let entry = watched.entry(id).or_insert_with(|| Watched {
+        let entry = watched.entry(id).or_insert_with(|| WatchEntry {
             since: now,
             next_poll: now + MIN_POLL_INTERVAL,
             waiters: 0,

@@ -28,7 +28,7 @@ use super::database;
 use super::error::DbError;
 
 pub(super) use applier::MachineState;
-pub(super) use working_set::{Partition, WorkingSet, initial_summary};
+pub(super) use working_set::{MessageLocations, WorkingSet, initial_summary};
 
 /// The effects of applied entries on the delivery queue of this node.
 #[derive(Debug, Default)]

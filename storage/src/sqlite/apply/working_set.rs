@@ -48,7 +48,7 @@ pub(in crate::sqlite) struct WorkingSet {
 
 /// Messages by where a reader finds them.
 #[derive(Default)]
-pub(in crate::sqlite) struct Partition<'a> {
+pub(in crate::sqlite) struct MessageLocations<'a> {
     /// Only in the set.
     pub(in crate::sqlite) unwritten: Vec<&'a NewMessage>,
     /// In the open transaction; the set may have a newer state.
@@ -164,16 +164,16 @@ impl WorkingSet {
         self.inserts.get(at).map(|(_, message)| message)
     }
 
-    pub(in crate::sqlite) fn partition(&self, ids: &[MessageId]) -> Partition<'_> {
-        let mut partition = Partition::default();
+    pub(in crate::sqlite) fn locate(&self, ids: &[MessageId]) -> MessageLocations<'_> {
+        let mut locations = MessageLocations::default();
         for &id in ids {
             match self.unwritten_message(id) {
-                Some(message) => partition.unwritten.push(message),
-                None if self.has_changed(id) => partition.written.push(id),
-                None => partition.committed.push(id),
+                Some(message) => locations.unwritten.push(message),
+                None if self.has_changed(id) => locations.written.push(id),
+                None => locations.committed.push(id),
             }
         }
-        partition
+        locations
     }
 
     /// Changes a summary to what it will be after the next write.
