@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hub_core::limit::Rate;
 use hub_core::message::Limits;
+use hub_core::port::BacklogLimits;
 
 /// Rate limits on messages; `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct Options {
     pub limits: Limits,
     /// Limits on all messages of a caller and of a target, over the whole cluster; none by default.
     pub rates: Rates,
+    /// The limits that the store puts on each backlog, for dry runs.
+    pub backlog: BacklogLimits,
     /// Age at which a message that is still open becomes a dead letter, unless its target says otherwise; default 7 days.
     pub max_age: Duration,
     /// How long the store keeps messages in a final state; default 7 days.
@@ -69,6 +72,7 @@ impl Default for Options {
         Self {
             limits: Limits::default(),
             rates: Rates::default(),
+            backlog: BacklogLimits::default(),
             retention: Duration::from_secs(7 * 24 * 3600),
             max_age: Duration::from_secs(7 * 24 * 3600),
             deadline: Duration::from_secs(10),

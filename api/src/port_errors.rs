@@ -162,6 +162,9 @@ impl From<Refusal> for Problem {
                 code::TOO_MANY_SUBSCRIBERS,
                 format!("the topic has {MAX_SUBSCRIBERS} subscribers, the limit"),
             ),
+            Refusal::SecretMismatch => {
+                Self::new(code::SECRET_MISMATCH, "`signing_secret` is not a valid secret of this service")
+            }
             Refusal::IdentityTaken | Refusal::Breaker(_) => {
                 tracing::error!("an API request was refused as if it came from a node");
                 Self::internal()

@@ -98,6 +98,9 @@ pub struct Body<'a> {
     /// The stable code; `message-hub explain` shows the cause and the solution.
     #[schema(example = "HUB-1003")]
     code: String,
+    /// What to do about it, the same for every occurrence of the code. The results of a batch leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cure: Option<&'static str>,
     /// Identifies this request in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     trace_id: Option<&'a str>,
@@ -368,6 +371,7 @@ impl Problem {
             detail: &self.detail,
             instance,
             code: self.code.to_string(),
+            cure: instance.and_then(|_| explain(self.code)).map(|entry| entry.cure),
             trace_id,
             retry_after_ms: parts.and_then(|parts| parts.retry_after).map(millis),
             errors: parts

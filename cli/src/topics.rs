@@ -135,11 +135,15 @@ fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionInpu
     SubscriptionInput {
         message_types: arg_parsers::split_list(types).into_iter().map(str::to_owned).collect(),
         metadata,
+        label: None,
     }
 }
 
 fn show(output: Output, response: &Answer) -> Result<(), Failure> {
-    output.item(&response.body, &[("topic", "/name"), ("paused", "/paused"), ("created", "/created_at")])?;
+    output.item(
+        &response.body,
+        &[("topic", "/name"), ("label", "/label"), ("paused", "/paused"), ("created", "/created_at")],
+    )?;
     if !output.is_table() {
         return Ok(());
     }
@@ -169,7 +173,7 @@ fn show_page(output: Output, response: &Answer) -> Result<(), Failure> {
 }
 
 fn subscription_row(subscription: &SubscriptionView) -> Vec<String> {
-    let SubscriptionView { service, message_types, metadata } = subscription;
+    let SubscriptionView { service, message_types, metadata, .. } = subscription;
     let types = if message_types.is_empty() { "*".to_owned() } else { message_types.join(", ") };
     let entries: Vec<_> =
         metadata.iter().map(|(name, values)| format!("{name}={}", values.join("|"))).collect();

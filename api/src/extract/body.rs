@@ -123,6 +123,11 @@ pub(crate) async fn reject_untyped_body(hub: &Hub, headers: &HeaderMap, body: Bo
     }
 }
 
+/// Whether the request says that its body is JSON.
+pub(crate) fn is_json(headers: &HeaderMap) -> bool {
+    media_type(headers, false).is_ok()
+}
+
 /// Reads the body of a call that needs none: without one it is an empty object.
 pub(crate) async fn read_optional_body(
     hub: &Arc<Hub>,

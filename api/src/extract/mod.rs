@@ -9,7 +9,7 @@ mod params;
 mod trace;
 
 pub(crate) use body::{
-    MediaType, has_no_body, read_body, read_optional_body, read_priority_body, reject_body,
+    MediaType, has_no_body, is_json, read_body, read_optional_body, read_priority_body, reject_body,
     reject_untyped_body,
 };
 pub(crate) use caller::{Caller, bearer_token};

@@ -3,7 +3,7 @@
 use hub_core::delivery::{AttemptOutcome, DeadReason};
 use hub_core::outlier::CooldownCause;
 use hub_core::port::{CheckStatus, Group, Role};
-use hub_core::registry::{DeliveryMode, KeyFormat, PauseCause};
+use hub_core::registry::{BodyFormat, DeliveryMode, KeyFormat, PauseCause};
 use hub_core::transaction::{self, BranchState, Call};
 use hub_core::{job, message};
 
@@ -225,6 +225,12 @@ pub(super) const ALL: &[StringEnum] = &[
         "How a service gets its messages, or that it is a topic.",
         all!(DeliveryMode: Push, Pull, Topic),
         &[("mode", &["DeliveryView", "HealthSummary"])],
+    ),
+    string_enum(
+        "BodyFormat",
+        "What the body of a pushed message holds.",
+        all!(BodyFormat: Envelope, Content),
+        &[("body", &["DeliveryInput", "DeliveryView"])],
     ),
     string_enum(
         "KeyForm",

@@ -84,6 +84,7 @@ const REGISTRATION: &[Code] = &[
     code::REGISTRY_FULL,
     code::BREAKER_CONFIG,
     code::WRONG_MODE,
+    code::SECRET_MISMATCH,
     code::BRANCHES_OPEN,
 ];
 /// Changes of a service that can be guarded with its revision.
@@ -183,9 +184,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "getSession" => (Some(&Scope::ALL), &[]),
         "signIn" => (None, &[NO_BODY, ANY_TOKEN]),
         "signOut" => (None, &[NO_BODY]),
-        "rotateServiceSecret" => {
-            (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, GUARDED, &[code::TOO_MANY_SECRETS]])
-        }
+        "rotateServiceSecret" => (Some(OWNERS), &[BODY, CONTROL_WRITE, GUARDED, &[code::TOO_MANY_SECRETS]]),
         "startDeadLetterJob" | "startMessageJob" => {
             (Some(MESSAGE_OPERATORS), &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS]])
         }
@@ -243,7 +242,7 @@ fn topic_spec(operation: &str) -> Option<OperationSpec> {
         "listTopics" => (TOPIC_VIEWERS, &[CONTROL]),
         "getTopic" => (TOPIC_VIEWERS, &[CONTROL, &[code::NO_TOPIC]]),
         "createTopic" => {
-            (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::WRONG_MODE, code::REGISTRY_FULL]])
+            (TOPIC_MANAGERS, &[BODY, CONTROL, CONTROL_WRITE, &[code::WRONG_MODE, code::REGISTRY_FULL]])
         }
         "deleteTopic" => (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_TOPIC]]),
         "subscribe" => (

@@ -55,6 +55,24 @@ const MESSAGE: &[Header] = &[
     ("ce-type", "The type of the message, percent-encoded.", "character.created", true),
     ("ce-time", "When the hub accepted the message.", "2026-12-20T05:38:14.059Z", true),
     ("ce-specversion", "The version of CloudEvents.", "1.0", true),
+    ("ce-target", "With `delivery.body: content`: your service.", "character", false),
+    ("ce-attempt", "With `delivery.body: content`: the number of the attempt.", "1", false),
+    (
+        "ce-metadata",
+        "With `delivery.body: content`: the metadata, as percent-encoded JSON.",
+        "{%22region%22:%22eu%22}",
+        false,
+    ),
+    ("ce-orderingkey", "With `delivery.body: content`: the ordering key, percent-encoded.", "ada", false),
+    ("ce-topic", "With `delivery.body: content`: the topic of a publication.", "characters", false),
+    ("ce-publicationid", "With `delivery.body: content`: the id of that publication.", ID, false),
+    (
+        "Hub-Signature",
+        "With `delivery.body: content`: like `webhook-signature`, with the `ce-*` headers in place of the body. Each is one line \
+         `{name}:{value}\\n`, sorted by name.",
+        "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
+        false,
+    ),
     TRACE,
     ("tracestate", "What tracing tools add to the trace.", "vendor=value", false),
     AGENT,
@@ -121,7 +139,7 @@ const ALL: [Webhook; 7] = [
                     message or done the work, within 10 seconds (`delivery.timeout_ms`). A message can arrive twice: remember the \
                     ids that you have handled, and answer a repeat with 2xx. The status counts as soon as your headers have \
                     arrived; the first KiB of the body is shown with the attempt. Headers that the service registered \
-                    (`delivery.headers`) come, too.",
+                    (`delivery.headers`) come, too. With `delivery.body: content`, the body is only the `content`.",
         headers: MESSAGE,
         body: Some("DeliveredMessage"),
         responses: &[

@@ -30,7 +30,9 @@ pub(super) fn with_stock(kind: CheckKind, commands: Vec<(i64, Command)>) -> Stat
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        label: None,
         fresh_secret: format!("whsec_{:032}", 1).into(),
+        is_own_secret: false,
         if_revision: None,
     };
     let register = (0, Command::Register(Box::new(registration)));

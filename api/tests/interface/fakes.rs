@@ -16,9 +16,9 @@ use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BreakerPeers, BreakerView,
     CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl, ClusterError,
     ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Group, GroupStatus, HealthReports,
-    HeartbeatError, Heartbeats, IdSource, Leadership, LiveBreaker, MemoryMachine, MessageStore, NodeStatus,
-    PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness, Replicator, RetentionCutoff,
-    RetryScope, Role, Scheduled, StoreError, Submitted, SweepReport, Trouble,
+    HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker, MemoryMachine, MessageStore,
+    NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness, Replicator,
+    RetentionCutoff, RetryScope, Role, Scheduled, StoreError, Submitted, SweepReport, Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -192,13 +192,13 @@ impl MessageStore for FakeStore {
         Ok(messages.into_iter().map(|message| self.take(message)).collect())
     }
 
-    async fn find_repeats(&self, keys: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, keys: &[IdempotencyKey], _: Instant) -> Result<Vec<KeyUse>, StoreError> {
         self.check()?;
         let known = self.keys.lock();
         let first = |key: &IdempotencyKey| known.get(&(key.caller.clone(), key.key.clone()));
         Ok(keys
             .iter()
-            .map(|key| first(key).is_some_and(|(fingerprint, _)| *fingerprint == key.fingerprint))
+            .map(|key| KeyUse::of(key, first(key).map(|(fingerprint, _)| fingerprint.0.as_slice())))
             .collect())
     }
 

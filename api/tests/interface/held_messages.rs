@@ -302,3 +302,29 @@ async fn a_check_or_transaction_id_that_does_not_fit_is_refused() {
     }
     assert_eq!(post(&rig, &at(&id, "/messages"), json!({})).await.expect(422).pointers(), ["/messages"]);
 }
+
+#[tokio::test]
+async fn each_message_of_a_held_batch_waits_for_its_own_decision() {
+    let rig = harness().await;
+    let mut held = message(1);
+    held["check"] = json!({"path": "/check"});
+    let batch = json!({"messages": [held, held, message(2)]});
+    let results =
+        post(&rig, "/api/v1/messages/batch?hold=true", batch).await.expect(200).json()["results"].take();
+    assert_eq!(results[2]["errors"][0]["pointer"], "/check");
+    post(&rig, &format!("{SEND}/{}/confirm", results[0]["id"].as_str().unwrap()), json!({}))
+        .await
+        .expect(200);
+    assert_eq!(stored(&rig), [(Status::Pending, None), (Status::Held, None)]);
+}
+
+#[tokio::test]
+async fn a_dry_run_joins_no_transaction_and_fails_once_it_is_closed() {
+    let rig = harness().await;
+    let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].take();
+    let path = format!("{SEND}?dry_run=true");
+    post(&rig, &path, message_in(&id, 1)).await.expect(204);
+    post(&rig, &at(&id, "/rollback"), json!({})).await;
+    post(&rig, &path, message_in(&id, 1)).await.rejected(code::TRANSACTION_NOT_ACTIVE);
+    assert_eq!(stored(&rig), []);
+}

@@ -72,11 +72,16 @@ impl ExistingService {
         {
             fields.insert("transactions".to_owned(), transactions.clone());
         }
-        let delivery = self.merge_section("delivery", DELIVERY_OPTIONS, &fields)?;
-        fields.insert("delivery".to_owned(), to_raw_value(&delivery)?);
-        if delivery.get("mode").is_some_and(|mode| mode == "pull") {
+        let mut delivery = self.merge_section("delivery", DELIVERY_OPTIONS, &fields)?;
+        let is_pull = delivery.get("mode").is_some_and(|mode| mode == "pull");
+        if is_pull {
             fields.remove("breaker");
         }
+        // Nodes of version 0.2 refuse the field, even with its default.
+        if is_pull || delivery.get("body").is_some_and(|body| body == "envelope") {
+            delivery.remove("body");
+        }
+        fields.insert("delivery".to_owned(), to_raw_value(&delivery)?);
         let mut check = self.merge_section("health_check", HEALTH_CHECK_OPTIONS, &fields)?;
         // Without a kind, the hub would take the others as settings of an `http` check.
         check.entry("kind").or_insert_with(|| "none".into());

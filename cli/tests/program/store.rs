@@ -12,7 +12,7 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, MessageStore, Replicator, RetentionCutoff, RetryScope, Scheduled, StoreError,
+    DeadLetterOutcome, KeyUse, MessageStore, Replicator, RetentionCutoff, RetryScope, Scheduled, StoreError,
     Submitted, SweepReport,
 };
 use hub_raft::{
@@ -195,7 +195,7 @@ impl MessageStore for ViaFollower {
         &self,
         keys: &[IdempotencyKey],
         deadline: Instant,
-    ) -> Result<Vec<bool>, StoreError> {
+    ) -> Result<Vec<KeyUse>, StoreError> {
         self.other.find_repeats(keys, deadline).await
     }
 

@@ -8,7 +8,7 @@ use super::{BreakerCommand, Formats, JobCommand, TopicCommand, TransactionComman
 use crate::breaker;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
-use crate::registry::{DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat};
+use crate::registry::{BodyFormat, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat};
 use crate::time::Timestamp;
 
 /// What a service registers with. The API checks it, and `apply` checks it again.
@@ -37,8 +37,12 @@ pub struct Registration {
     pub metadata: Option<Arc<str>>,
     /// Tags to filter services by.
     pub tags: Vec<Arc<str>>,
-    /// The first signing secret of a new service, made by the node that takes the request. An existing service keeps its own.
+    /// Names the manifest that manages it. With `None`, an existing service keeps its label.
+    pub label: Option<Arc<str>>,
+    /// The first signing secret of a new service. An existing service keeps its own.
     pub fresh_secret: Arc<str>,
+    /// Whether the caller chose `fresh_secret`, not the node. It must then be a valid secret of an existing service.
+    pub is_own_secret: bool,
     /// Register only if the service is at this revision, or, with [`Self::NEW`], if it does not exist.
     pub if_revision: Option<u64>,
 }
@@ -63,7 +67,9 @@ impl Registration {
             message_types: Vec::new(),
             metadata: None,
             tags: Vec::new(),
+            label: None,
             fresh_secret,
+            is_own_secret: false,
             if_revision: None,
         }
     }
@@ -73,6 +79,9 @@ impl Registration {
     pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
         let needs = [
             (self.delivery.mode != DeliveryMode::Push, Formats::V0_3, "/delivery/mode"),
+            (self.delivery.body != BodyFormat::Envelope, Formats::V0_3, "/delivery/body"),
+            (self.label.is_some(), Formats::V0_3, "/label"),
+            (self.is_own_secret, Formats::V0_3, "/signing_secret"),
             (
                 self.delivery.idempotency_key != KeyFormat::default(),
                 Formats::V0_2,
@@ -285,7 +294,7 @@ pub enum Command {
     RotateSecret {
         /// The service.
         service: ServiceName,
-        /// The new secret, made by the node that takes the request.
+        /// The new secret.
         secret: Arc<str>,
     },
     /// Changes a service, but only if it is at one of these revisions. Replies as the change does.

@@ -75,6 +75,9 @@ pub enum Refusal {
     /// The limit on the subscribers of a topic is reached.
     #[error("topic has too many subscribers")]
     TooManySubscribers,
+    /// The registration has a signing secret that is not valid for the service.
+    #[error("signing secret is not valid for this service")]
+    SecretMismatch,
 }
 
 impl Refusal {

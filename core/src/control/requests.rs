@@ -162,7 +162,7 @@ impl RequestTable {
 /// everything that the first version could express, since replicas of both versions compare stored fingerprints.
 pub(super) fn fingerprint(command: &Command) -> u64 {
     let envelope = match command {
-        Command::Register(registration) if !registration.fresh_secret.is_empty() => {
+        Command::Register(registration) if !registration.is_own_secret => {
             let mut blank = registration.clone();
             blank.fresh_secret = "".into();
             Command::Register(blank).encode()

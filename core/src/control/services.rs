@@ -55,6 +55,23 @@ pub(super) const fn service_reply(name: ServiceName, created: bool, secret: Opti
     CachedReply::Service { name, created, secret }
 }
 
+impl State {
+    /// The service as this registration would leave it at `now`. Changes nothing.
+    ///
+    /// # Errors
+    /// The registration would be refused.
+    pub fn preview_registration(
+        &self,
+        registration: &Registration,
+        now: Timestamp,
+    ) -> Result<Arc<Service>, Refusal> {
+        let mut state = Self { clock: self.clock.max(now), ..self.clone() };
+        let revision = self.services.get(&registration.name).map_or(0, |service| service.revision);
+        register(&mut state, revision, registration)?;
+        find(&state, &registration.name)
+    }
+}
+
 /// `Register`: adds or updates a service. Registering the same again changes nothing, not even the revision.
 pub(super) fn register(
     state: &mut State,
@@ -82,6 +99,11 @@ pub(super) fn register(
         return Err(Refusal::Revision { current });
     }
     if let Some(old) = old {
+        let is_valid =
+            |held: &Secret| held.is_valid_at(state.clock) && held.value == registration.fresh_secret;
+        if registration.is_own_secret && !old.secrets.iter().any(is_valid) {
+            return Err(Refusal::SecretMismatch);
+        }
         let mut new = updated_service(&old, registration, state.clock)?;
         decisions::reapply(state, &mut new);
         if !new.is_pushed() {
@@ -98,10 +120,10 @@ pub(super) fn register(
     let mut service = updated_service(&new_service(registration, state.clock), registration, state.clock)?;
     service.revision = index;
     decisions::reapply(state, &mut service);
-    let secret = registration.fresh_secret.clone();
+    let secret = (!registration.is_own_secret).then(|| registration.fresh_secret.clone());
     state.services.insert(name.clone(), Arc::new(service));
     recovery::recover(state, name);
-    Ok(service_reply(name.clone(), true, Some(secret)))
+    Ok(service_reply(name.clone(), true, secret))
 }
 
 /// Refuses a mode that the name cannot have now.
@@ -142,6 +164,7 @@ fn new_service(registration: &Registration, clock: Timestamp) -> Service {
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        label: None,
         paused: false,
         pause: None,
         secrets: vec![secret],
@@ -162,6 +185,7 @@ fn updated_service(old: &Service, registration: &Registration, clock: Timestamp)
         message_types: registration.message_types.clone(),
         metadata: registration.metadata.clone(),
         tags: registration.tags.clone(),
+        label: registration.label.clone().or_else(|| old.label.clone()),
         ..old.clone()
     };
     pauses::resume_if_gone(&mut service);
@@ -379,7 +403,7 @@ pub(super) fn rotate_secret(
     let old = find(state, name)?;
     let mut new = (*old).clone();
     let until = state.clock.plus(SECRET_OVERLAP);
-    new.secrets.retain(|held| held.valid_until.is_none_or(|end| end > state.clock) && held.value != *secret);
+    new.secrets.retain(|held| held.is_valid_at(state.clock) && held.value != *secret);
     for held in &mut new.secrets {
         held.valid_until = Some(held.valid_until.map_or(until, |end| end.min(until)));
     }

@@ -50,7 +50,8 @@ fn subscribe(
     if is_new && subscribers.len() >= MAX_SUBSCRIBERS {
         return Err(Refusal::TooManySubscribers);
     }
-    subscribers.insert(service.clone(), Arc::clone(subscription));
+    let label = subscription.label.clone().or_else(|| subscribers.get(service)?.label.clone());
+    subscribers.insert(service.clone(), Arc::new(Subscription { label, ..(**subscription).clone() }));
     Ok(CachedReply::Changed(is_new.into()))
 }
 

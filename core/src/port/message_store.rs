@@ -61,6 +61,29 @@ impl From<Accepted> for AcceptedView {
     }
 }
 
+/// What an idempotency key was used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyUse {
+    /// Nothing, or the key is about to expire.
+    Unused,
+    /// A message with the same body. [`MessageStore::accept`] gives the first answer again, for at least another minute.
+    SameBody,
+    /// A message with another body.
+    OtherBody,
+}
+
+impl KeyUse {
+    /// Compares a key with the fingerprint that is stored for it.
+    #[must_use]
+    pub fn of(key: &IdempotencyKey, stored: Option<&[u8]>) -> Self {
+        match stored {
+            None => Self::Unused,
+            Some(fingerprint) if fingerprint == key.fingerprint.0 => Self::SameBody,
+            Some(_) => Self::OtherBody,
+        }
+    }
+}
+
 /// Why one message was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcceptRefusal {
@@ -294,10 +317,12 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError>;
 
-    /// Whether a message with the same body was accepted under each key, in order. [`Self::accept`] then gives the first answer
-    /// again, for at least another minute. Sees every write acknowledged before the call.
-    async fn find_repeats(&self, keys: &[IdempotencyKey], deadline: Instant)
-    -> Result<Vec<bool>, StoreError>;
+    /// What each key was used for, in order. Sees every write acknowledged before the call.
+    async fn find_repeats(
+        &self,
+        keys: &[IdempotencyKey],
+        deadline: Instant,
+    ) -> Result<Vec<KeyUse>, StoreError>;
 
     /// One message with its attempts.
     async fn get(

@@ -40,7 +40,7 @@ pub use health::{
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
     AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, Backlog, BacklogBound, BacklogLimits,
-    CancelOutcome, Consistency, DeadLetterLimits, DeadLetterOutcome, MessageStore, RetentionCutoff,
+    CancelOutcome, Consistency, DeadLetterLimits, DeadLetterOutcome, KeyUse, MessageStore, RetentionCutoff,
     RetryScope, Scheduled, StoreError, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};

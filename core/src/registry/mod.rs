@@ -10,7 +10,9 @@ mod validate;
 pub use address::{AddressPolicy, BlockedAddress};
 pub use assignment::{checker_of, checkers_of};
 pub use health::{CheckKind, Health, HealthCheck, HealthTracker};
-pub use service::{DeliveryMode, DeliverySettings, Instance, KeyFormat, Pause, PauseCause, Secret, Service};
+pub use service::{
+    BodyFormat, DeliveryMode, DeliverySettings, Instance, KeyFormat, Pause, PauseCause, Secret, Service,
+};
 pub use url::{Host, MAX_URL_LEN, TargetUrl, UrlError};
 pub use validate::{
     MAX_INSTANCES, MAX_METADATA_BYTES, MAX_SERVICES, check_registration, check_secret, check_subscription,

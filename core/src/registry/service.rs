@@ -36,6 +36,28 @@ impl KeyFormat {
     }
 }
 
+/// What the body of a pushed message holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BodyFormat {
+    /// The whole message.
+    #[default]
+    Envelope,
+    /// Only the content. The other fields are `ce-*` headers.
+    Content,
+}
+
+impl BodyFormat {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Envelope => "envelope",
+            Self::Content => "content",
+        }
+    }
+}
+
 /// How a service gets its messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -81,6 +103,9 @@ pub struct DeliverySettings {
     pub rate_per_second: Option<u32>,
     /// How `Idempotency-Key` is written.
     pub idempotency_key: KeyFormat,
+    /// What the body of a pushed message holds.
+    #[serde(default)]
+    pub body: BodyFormat,
 }
 
 impl DeliverySettings {
@@ -106,11 +131,12 @@ impl Default for DeliverySettings {
             max_age_s: None,
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
+            body: BodyFormat::Envelope,
         }
     }
 }
 
-/// A signing secret (Standard Webhooks v1): `whsec_` and base64 of 32 bytes.
+/// A signing secret (Standard Webhooks v1): `whsec_` and base64 of the key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     /// The secret as the service got it.
@@ -119,6 +145,14 @@ pub struct Secret {
     pub created_at: Timestamp,
     /// Signs until then; for ever if `None`.
     pub valid_until: Option<Timestamp>,
+}
+
+impl Secret {
+    /// Whether it signs at this time.
+    #[must_use]
+    pub fn is_valid_at(&self, now: Timestamp) -> bool {
+        self.valid_until.is_none_or(|until| now < until)
+    }
 }
 
 impl std::fmt::Debug for Secret {
@@ -152,6 +186,8 @@ pub struct Service {
     pub metadata: Option<Arc<str>>,
     /// Tags to filter services by.
     pub tags: Vec<Arc<str>>,
+    /// Names the manifest that manages it.
+    pub label: Option<Arc<str>>,
     /// Whether deliveries are paused.
     pub paused: bool,
     /// Why they are paused; also `None` if an early version paused them.

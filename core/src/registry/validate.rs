@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::url::is_plain_path;
-use super::{CheckKind, DeliveryMode, DeliverySettings, HealthCheck, TargetUrl};
+use super::{BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, TargetUrl};
 use crate::breaker;
 use crate::control::Registration;
 use crate::delivery::RetryPolicy;
@@ -63,6 +63,9 @@ pub fn check_registration(registration: &Registration) -> Vec<FieldError> {
     if let Some(version) = &registration.version {
         check_text(&mut errors, "/version", version);
     }
+    if let Some(label) = &registration.label {
+        check_text(&mut errors, "/label", label);
+    }
     check_push_only(&mut errors, registration);
     check_instances(&mut errors, registration);
     check_delivery(&mut errors, &registration.delivery);
@@ -90,6 +93,9 @@ pub fn check_registration(registration: &Registration) -> Vec<FieldError> {
 pub fn check_subscription(subscription: &Subscription) -> Vec<FieldError> {
     let mut errors = Vec::new();
     check_list(&mut errors, "/message_types", &subscription.message_types, MAX_MESSAGE_TYPES);
+    if let Some(label) = &subscription.label {
+        check_text(&mut errors, "/label", label);
+    }
     if subscription.metadata.len() > MAX_FILTER_NAMES {
         errors
             .push(FieldError::invalid("/metadata", format!("must have at most {MAX_FILTER_NAMES} entries")));
@@ -111,7 +117,7 @@ pub fn check_subscription(subscription: &Subscription) -> Vec<FieldError> {
     errors
 }
 
-/// What is wrong with a signing secret, if anything. Nodes make the secrets, so a bad one is the fault of a node.
+/// What is wrong with a signing secret, if anything. Nodes make or check the secrets, so a bad one is the fault of a node.
 #[must_use]
 pub fn check_secret(secret: &str) -> Option<FieldError> {
     let good = secret.strip_prefix("whsec_").is_some_and(|key| {
@@ -173,6 +179,7 @@ fn check_push_only(errors: &mut Vec<FieldError>, registration: &Registration) {
         ("/instances", !registration.instances.is_empty()),
         ("/health_check", registration.health_check.kind != CheckKind::None),
         ("/breaker", registration.breaker.is_some()),
+        ("/delivery/body", registration.delivery.body != BodyFormat::Envelope),
         ("/delivery/rate_per_second", registration.delivery.rate_per_second.is_some()),
     ] {
         if is_set {

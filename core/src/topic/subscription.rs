@@ -16,6 +16,8 @@ pub struct Subscription {
     pub message_types: Vec<Arc<str>>,
     /// Each of these entries of the metadata must have one of the listed values.
     pub metadata: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+    /// Names the manifest that manages it. Subscribing again without a label keeps it.
+    pub label: Option<Arc<str>>,
 }
 
 impl Subscription {

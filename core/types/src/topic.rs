@@ -6,6 +6,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
 
+/// A topic to create.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"label": "shop"})))]
+pub struct TopicInput {
+    /// Names the manifest that manages it. If left out, an existing topic keeps its label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
+    pub label: Option<String>,
+}
+
 /// Which publications a subscriber gets. A publication must pass both filters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -17,6 +28,10 @@ pub struct SubscriptionInput {
     /// Each named entry of the metadata must have one of the listed values. At most 10 names, with 100 values each.
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub metadata: BTreeMap<String, Vec<String>>,
+    /// Names the manifest that manages it. If left out, an existing subscription keeps its label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
+    pub label: Option<String>,
 }
 
 /// The subscription of a service to a topic.
@@ -29,6 +44,9 @@ pub struct SubscriptionView {
     pub message_types: Vec<String>,
     /// Each named entry of the metadata must have one of the listed values.
     pub metadata: BTreeMap<String, Vec<String>>,
+    /// Names the manifest that manages it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
 /// A topic.
@@ -37,6 +55,9 @@ pub struct SubscriptionView {
 pub struct TopicView {
     /// Its name, which no service has.
     pub name: String,
+    /// Names the manifest that manages it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     /// Whether its fan-out is paused.
     pub paused: bool,
     /// Its subscriptions, sorted by service.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hub_core::message::{MAX_REPLY_BYTES, Message};
-use hub_core::registry::{Instance, KeyFormat, Service};
+use hub_core::registry::{BodyFormat, Instance, KeyFormat, Service};
 use hub_core::time::{Moment, with_dates};
 use hub_core::trace::TraceContext;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
@@ -16,6 +16,7 @@ use super::{Call, MAX_KEPT_BODY, SendState};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const HUB_ATTEMPT: HeaderName = HeaderName::from_static("hub-attempt");
+const HUB_SIGNATURE: HeaderName = HeaderName::from_static("hub-signature");
 const WEBHOOK_ID: HeaderName = HeaderName::from_static("webhook-id");
 const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static("webhook-timestamp");
 const WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
@@ -52,7 +53,10 @@ impl Delivery<'_> {
     pub fn to_call(&self, timeout: std::time::Duration) -> Option<Call> {
         let id = self.message.id.to_string();
         let created_at = with_dates(self.now, || self.message.created_at.to_string());
-        let body = self.body(&id, &created_at);
+        let body = match self.service.delivery.body {
+            BodyFormat::Envelope => self.envelope(&id, &created_at),
+            BodyFormat::Content => self.message.content.to_string(),
+        };
         let headers = self.headers(&id, &created_at, &body);
         let uri = self.uri()?;
         Some(Call {
@@ -76,8 +80,8 @@ impl Delivery<'_> {
     }
 
     /// `content` and `metadata` are JSON text that was checked when the message was accepted; they are sent unchanged.
-    fn body(&self, id: &str, created_at: &str) -> String {
-        // No `..` here: decide for each new field whether the target gets it.
+    fn envelope(&self, id: &str, created_at: &str) -> String {
+        // No `..` here: decide for each new field whether the target gets it, here and in `add_envelope_headers`.
         let Message {
             sender,
             target,
@@ -154,8 +158,47 @@ impl Delivery<'_> {
                 headers.insert(name, value);
             }
         }
+        if self.service.delivery.body == BodyFormat::Content {
+            self.add_envelope_headers(&mut headers);
+            let signature =
+                sign(&self.service.secrets, id, timestamp, &signed_headers(&headers), self.now.time);
+            headers.extend(signature.as_deref().and_then(header).map(|value| (HUB_SIGNATURE, value)));
+        }
         headers
     }
+
+    /// Adds the fields of the envelope for which CloudEvents has no attribute of its own.
+    fn add_envelope_headers(&self, headers: &mut HeaderMap) {
+        let mut add = |name: &'static str, text: &str| {
+            headers
+                .extend(header(&cloud_event_value(text)).map(|value| (HeaderName::from_static(name), value)));
+        };
+        add("ce-target", self.message.target.as_str());
+        add("ce-attempt", &self.attempt.to_string());
+        if let Some(metadata) = &self.message.metadata {
+            add("ce-metadata", metadata);
+        }
+        if let Some(key) = &self.message.ordering_key {
+            add("ce-orderingkey", key);
+        }
+        if let Some((topic, publication)) = self.message.publication() {
+            add("ce-topic", topic.as_str());
+            add("ce-publicationid", &publication.to_string());
+        }
+    }
+}
+
+/// What `Hub-Signature` covers: a line `name:value` for each `ce-*` header, sorted by name. This is never JSON, so the signature
+/// of a body cannot pass for that of the headers.
+fn signed_headers(headers: &HeaderMap) -> Vec<u8> {
+    let mut signed: Vec<_> = headers.iter().filter(|(name, _)| name.as_str().starts_with("ce-")).collect();
+    signed.sort_unstable_by_key(|(name, _)| name.as_str());
+    signed
+        .iter()
+        .flat_map(|(name, value)| [name.as_ref(), b":".as_slice(), value.as_bytes(), b"\n"])
+        .flatten()
+        .copied()
+        .collect()
 }
 
 /// Adds headers that a service asked for. They were checked when it registered.
@@ -220,6 +263,7 @@ mod tests {
             message_types: Vec::new(),
             metadata: None,
             tags: Vec::new(),
+            label: None,
             paused: false,
             pause: None,
             secrets: Vec::new(),

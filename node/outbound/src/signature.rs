@@ -16,7 +16,7 @@ pub fn sign(secrets: &[Secret], id: &str, timestamp: i64, body: &[u8], now: Time
     let mut head = String::with_capacity(id.len() + 24);
     // Writing to a string cannot fail.
     let _ = write!(head, "{id}.{timestamp}.");
-    let valid = secrets.iter().filter(|secret| secret.valid_until.is_none_or(|until| now < until));
+    let valid = secrets.iter().filter(|secret| secret.is_valid_at(now));
     for key in valid.filter_map(|secret| key(&secret.value)) {
         let mut context = hmac::Context::with_key(&key);
         context.update(head.as_bytes());

@@ -137,6 +137,7 @@ fn options(config: &Config) -> Options {
         limits: Limits { max_content_bytes, ..Limits::default() },
         rates: cache::rates(&config.limits),
         max_age: config.messages.max_age,
+        backlog: config.messages.backlog(),
         retention: config.messages.retention,
         transaction_timeout: config.transactions.timeout,
         max_transactions: config.transactions.max_open,

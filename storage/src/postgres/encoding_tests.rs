@@ -7,7 +7,9 @@ use futures::future::join_all;
 use hub_core::delivery::{AttemptOutcome, SettleOutcome, Settlement};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::message::{Attempt, Fingerprint, IdempotencyKey, NewMessage};
-use hub_core::port::{AcceptMode, Clock, Consistency, DeliveryQueue, FreeSlots, IdSource, MessageStore};
+use hub_core::port::{
+    AcceptMode, Clock, Consistency, DeliveryQueue, FreeSlots, IdSource, KeyUse, MessageStore,
+};
 use hub_test_servers::{Kind, Namespace};
 use prometheus::Registry;
 use secrecy::SecretString;
@@ -101,7 +103,7 @@ async fn an_idempotency_key_that_it_cannot_store_is_no_repeat() {
     let with = |name: &str| NewMessage { idempotency: Some(key(name)), ..node.message("text") };
     assert_eq!(node.accept(vec![with("日本"), with("known")], AcceptMode::Each).await, [false, true]);
     let repeats = node.store.find_repeats(&[key("日本"), key("known")], deadline()).await;
-    assert_eq!(repeats.unwrap(), [false, true]);
+    assert_eq!(repeats.unwrap(), [KeyUse::Unused, KeyUse::SameBody]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,8 +9,8 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
-    DeliveryQueue, FreeSlots, HeldMessage, HoldResolution, MessageStore, QueueSignal, RetentionCutoff,
-    RetryScope, Scheduled, StoreError, SweepReport, TransactionStore,
+    DeliveryQueue, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore, QueueSignal,
+    RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
@@ -81,7 +81,7 @@ impl MessageStore for Store {
         &self,
         keys: &[IdempotencyKey],
         deadline: Instant,
-    ) -> Result<Vec<bool>, StoreError> {
+    ) -> Result<Vec<KeyUse>, StoreError> {
         accept::dedup::find_repeats(&self.inner.reads, keys, deadline).await.map_err(PgError::into_read_error)
     }
 

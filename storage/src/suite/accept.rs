@@ -5,7 +5,7 @@ use std::time::Duration;
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
 use hub_core::id::ServiceName;
 use hub_core::message::{Fingerprint, IdempotencyKey, NewMessage, Status};
-use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, Consistency, QueueSignal};
+use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, Consistency, KeyUse, QueueSignal};
 
 use super::fixtures::{message_id, service};
 use super::{BACKLOG, CaseResult, Failure, Harness, MAX_BACKLOG, ensure, ensure_eq};
@@ -80,11 +80,15 @@ pub(super) async fn knows_keys_for_a_day(harness: &Harness) -> CaseResult {
     let keys: Vec<_> =
         [&same, &other, &stranger].into_iter().filter_map(|one| one.idempotency.clone()).collect();
     let repeats = harness.store.find_repeats(&keys, harness.deadline()).await?;
-    ensure_eq!(repeats, [true, false, false], "repeats: the same body, another one, another caller");
+    ensure_eq!(
+        repeats,
+        [KeyUse::SameBody, KeyUse::OtherBody, KeyUse::Unused],
+        "repeats: the same body, another one, another caller"
+    );
     harness.accept(stranger).await?;
     harness.advance(Duration::from_secs(23 * 3_600)).await?;
     let repeats = harness.store.find_repeats(&keys, harness.deadline()).await?;
-    ensure_eq!(repeats, [false, false, true], "repeats after a day");
+    ensure_eq!(repeats, [KeyUse::Unused, KeyUse::Unused, KeyUse::SameBody], "repeats after a day");
     let mut late = with_key(harness.message(4, "sender", "target")?, "k", 2);
     late.too_old_at = late.created_at.plus(Duration::from_secs(3_600));
     ensure!(!harness.accept(late).await?.replayed, "after a day the key is free");

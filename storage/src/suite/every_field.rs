@@ -11,7 +11,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{
     Extras, Filter, Fingerprint, HoldKind, IdempotencyKey, Message, NewMessage, Priority, Record, Status,
 };
-use hub_core::port::{Consistency, HeldMessage, HoldResolution, MessageStore, TransactionStore};
+use hub_core::port::{Consistency, HeldMessage, HoldResolution, KeyUse, MessageStore, TransactionStore};
 use hub_core::time::Timestamp;
 
 use super::fixtures::{MAX_AGE, message_id, service};
@@ -114,7 +114,7 @@ pub async fn check_every_field(
     ensure_eq!(store.list(&filter, None, 10).await?.items, [record], "listed by its correlation id");
 
     let keys = Vec::from_iter(idempotency);
-    ensure_eq!(store.find_repeats(&keys, deadline).await?, [true], "its idempotency key");
+    ensure_eq!(store.find_repeats(&keys, deadline).await?, [KeyUse::SameBody], "its idempotency key");
 
     let held = Vec::from_iter(hold.map(|hold| HeldMessage { id, sender, hold, created_at }));
     ensure_eq!(transactions.held(created_at.plus(HOUR), None, 10).await?, held, "its hold");

@@ -9,7 +9,7 @@ use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::message::{Draft, IdempotencyKey, NewMessage};
-use hub_core::port::ReadError;
+use hub_core::port::{KeyUse, ReadError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
@@ -206,7 +206,11 @@ impl Admission<'_> {
     /// Asks the store whether the message is a repeat. Returns the message if so, and its rejection if not.
     pub(crate) async fn require_repeat(&self, candidate: PossibleRepeat) -> Result<NewMessage, Problem> {
         let repeats = self.find_repeats(std::slice::from_ref(&candidate.key)).await?;
-        if repeats.first() == Some(&true) { Ok(candidate.message) } else { Err(candidate.rejection) }
+        if repeats.first() == Some(&KeyUse::SameBody) {
+            Ok(candidate.message)
+        } else {
+            Err(candidate.rejection)
+        }
     }
 
     /// Admits several messages, and asks the store about all possible repeats in one call. The message at index `i` has the key
@@ -233,16 +237,20 @@ impl Admission<'_> {
             AdmissionResult::New(message) => Ok(message),
             AdmissionResult::Rejected(problem) => Err(problem),
             AdmissionResult::PossibleRepeat(candidate) => {
-                let is_repeat = repeats.as_mut().map_err(|problem| problem.clone())?.next();
-                if is_repeat == Some(true) { Ok(candidate.message) } else { Err(candidate.rejection) }
+                let key_use = repeats.as_mut().map_err(|problem| problem.clone())?.next();
+                if key_use == Some(KeyUse::SameBody) {
+                    Ok(candidate.message)
+                } else {
+                    Err(candidate.rejection)
+                }
             }
         });
         resolved.collect()
     }
 
-    /// Whether the store has a message for each key. After an error the messages may have been accepted, so their senders get
+    /// What each key was used for. After an error the messages may have been accepted, so their senders get
     /// that error and not a rejection.
-    async fn find_repeats(&self, keys: &[IdempotencyKey]) -> Result<Vec<bool>, Problem> {
+    pub(super) async fn find_repeats(&self, keys: &[IdempotencyKey]) -> Result<Vec<KeyUse>, Problem> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }

@@ -4,13 +4,17 @@
 //! 2. `rate_limit` takes a permit for it.
 //! 3. `accept` stores it.
 //! 4. `attach` adds it to its transaction, if it has one.
+//!
+//! In a dry run, `dry_run` takes the place of the last two.
 
 mod accept;
 mod admit;
 mod attach;
+mod dry_run;
 mod rate_limit;
 
 pub(super) use accept::{AcceptOutcome, accept, mark_replayed};
 pub(super) use admit::{Admission, AdmissionResult, CommitScope, LookupCache};
 pub(super) use attach::{accept_and_attach, attach, attach_accepted};
+pub(super) use dry_run::DryRun;
 pub(super) use rate_limit::{RateLimitDecision, check_rate_limits};

@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
@@ -25,8 +25,8 @@ use crate::json;
 use crate::load::ShedClass;
 use crate::problem::{self, Problem};
 use crate::v1::admission::{
-    AcceptOutcome, Admission, CommitScope, RateLimitDecision, accept, attach_accepted, check_rate_limits,
-    mark_replayed,
+    AcceptOutcome, Admission, CommitScope, DryRun, RateLimitDecision, accept, attach_accepted,
+    check_rate_limits, mark_replayed,
 };
 
 /// The error for an atomic batch with messages of different transactions.
@@ -59,6 +59,8 @@ pub struct BatchInput {
     params(
         ("atomic" = Option<bool>, Query, description = "All or none; the whole request has at most 4 MiB."),
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets; they wait until the target registers."),
+        ("hold" = Option<bool>, Query, description = "Hold each message until its sender confirms or discards it. Each needs `check`."),
+        ("dry_run" = Option<bool>, Query, description = "Check the messages, but store nothing. If the hub would refuse any, the answer is 422 with `results`. They count under the rate limits."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body(
@@ -80,7 +82,7 @@ pub struct BatchInput {
             {"id": "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10", "status": "pending", "created_at": "2026-11-23T08:55:00.123Z"},
             {"type": "urn:message-hub:problem:HUB-1202", "title": "Target is not registered", "status": 404, "detail": "no service nobody is registered", "code": "HUB-1202"},
         ]}),
-    )),
+    ), (status = 204, description = "With `dry_run`: the hub would accept all messages.")),
 )]
 pub(super) async fn send_batch(
     State(hub): State<Arc<Hub>>,
@@ -95,6 +97,8 @@ pub(super) async fn send_batch(
     let mut atomic = params.flag("atomic");
     let waits = params.text("wait").is_some();
     let allow_unregistered = params.flag("allow_unregistered");
+    let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
+    let is_dry_run = params.flag("dry_run");
     params.finish()?;
     if waits {
         let detail =
@@ -130,7 +134,7 @@ pub(super) async fn send_batch(
         hub: &hub,
         caller: &caller,
         trace: &trace,
-        scope: CommitScope::Immediate,
+        scope,
         allow_unregistered,
         waits: false,
         now: hub.clock.now(),
@@ -139,7 +143,7 @@ pub(super) async fn send_batch(
     let mut admitted = admission.admit_all(&items, key.as_deref()).await;
     if atomic {
         if admitted.iter().any(Result::is_err) {
-            return Err(invalid_atomic_batch(&hub, admitted));
+            return Err(rejected_batch(&hub, &admitted));
         }
         let mut transactions = admitted.iter().flatten().map(NewMessage::transaction);
         let first = transactions.next();
@@ -150,6 +154,9 @@ pub(super) async fn send_batch(
 
     // Apply the rate limits, and store the messages that are left.
     let rate_limits = check_batch_rate_limits(&hub, &caller, &mut admitted, atomic).await?;
+    if is_dry_run {
+        return rate_limits.add_headers(dry_run(&admission, &admitted).await);
+    }
     let outcomes = if atomic {
         accept_all(&hub, admitted, deadline).await
     } else {
@@ -186,6 +193,25 @@ async fn check_batch_rate_limits(
     Ok(rate_limits)
 }
 
+/// Responds with 204 if all messages would be accepted, and otherwise as to an atomic batch.
+async fn dry_run(
+    admission: &Admission<'_>,
+    admitted: &[Result<NewMessage, Problem>],
+) -> Result<Response, Problem> {
+    let mut run = DryRun::begin(admission, &admitted.iter().flatten().collect::<Vec<_>>()).await?;
+    let mut outcomes = Vec::with_capacity(admitted.len());
+    for item in admitted {
+        outcomes.push(match item {
+            Ok(message) => run.check(message).await,
+            Err(problem) => Err(problem.clone()),
+        });
+    }
+    if outcomes.iter().any(Result::is_err) {
+        return Err(rejected_batch(admission.hub, &outcomes));
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
 /// Stores the valid messages in one call, and puts the results back in their places.
 async fn accept_each(
     hub: &Hub,
@@ -205,13 +231,6 @@ async fn accept_each(
     let mut results = store_messages(hub, messages, AcceptMode::Each, deadline, ids).await?.into_iter();
     let mut next = || results.next().unwrap_or_else(|| Err(Problem::internal()));
     Ok(slots.into_iter().map(|slot| slot.and_then(|()| next())).collect())
-}
-
-/// The problem for an atomic batch with an invalid message.
-fn invalid_atomic_batch(hub: &Hub, admitted: Vec<Result<NewMessage, Problem>>) -> Problem {
-    let outcomes: Vec<AcceptOutcome> =
-        admitted.into_iter().map(|item| item.and_then(|_| Err(batch_aborted()))).collect();
-    rejected_batch(hub, &outcomes)
 }
 
 /// Stores all messages atomically.
@@ -264,7 +283,7 @@ fn batch_aborted() -> Problem {
 }
 
 /// The problem of an atomic batch, with the problem of each message.
-fn rejected_batch(hub: &Hub, outcomes: &[AcceptOutcome]) -> Problem {
+fn rejected_batch<T>(hub: &Hub, outcomes: &[Result<T, Problem>]) -> Problem {
     hub.metrics.refused.inc_by(outcomes.len() as u64);
     let bodies: Vec<_> = outcomes
         .iter()

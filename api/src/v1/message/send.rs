@@ -26,7 +26,8 @@ use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::admission::{
-    Admission, AdmissionResult, CommitScope, LookupCache, accept, attach, check_rate_limits, mark_replayed,
+    Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach, check_rate_limits,
+    mark_replayed,
 };
 
 /// Extra size of a body, besides content and metadata: for other fields and white space.
@@ -51,6 +52,7 @@ const BODY_SLACK: usize = 64 << 10;
         ("allow_unregistered" = Option<bool>, Query, description = "Accept a message for an unregistered target; it waits until the target registers."),
         ("hold" = Option<bool>, Query, description = "Hold the message until its sender decides: `POST /messages/{id}/confirm` or `/discard`. `check` says where to ask the sender if it does not."),
         ("wait" = Option<u32>, Query, description = "Seconds to wait for the reply. Implies `keep_reply`; not for held messages and topics.", minimum = 0, maximum = 60),
+        ("dry_run" = Option<bool>, Query, description = "Check the message, but store nothing. It counts under the rate limits."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body = MessageInput,
@@ -76,7 +78,7 @@ const BODY_SLACK: usize = 64 << 10;
             ("RateLimit" = Option<String>, description = "What is left of them on this node (`r`), and in how many seconds there is more (`t`)."),
         ),
         example = json!({"id": "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10", "status": "pending", "created_at": "2026-11-23T08:55:00.123Z"}),
-    )),
+    ), (status = 204, description = "With `dry_run`: the hub would accept the message.")),
 )]
 pub(super) async fn send(
     State(hub): State<Arc<Hub>>,
@@ -92,6 +94,7 @@ pub(super) async fn send(
     let allow_unregistered = params.flag("allow_unregistered");
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS);
+    let is_dry_run = params.flag("dry_run");
     params.finish()?;
     let key = idempotency_key(&headers)?;
     let options = hub.options.get();
@@ -125,6 +128,12 @@ pub(super) async fn send(
     let rate_limits = check_rate_limits(&hub, &caller, std::iter::once(&message.target), true)
         .await
         .inspect_err(|_| hub.metrics.refused.inc())?;
+
+    if is_dry_run {
+        let checked = DryRun::begin(&admission, &[&message]).await?.check(&message).await;
+        let checked = checked.inspect_err(|_| hub.metrics.refused.inc());
+        return rate_limits.add_headers(checked.map(|()| StatusCode::NO_CONTENT.into_response()));
+    }
 
     // Store the message. The response shows what is left of the rates, whether that succeeds or not.
     let accepted = store_message(&hub, message, &trace, deadline).await;

@@ -21,6 +21,7 @@ use super::headers;
 use super::heartbeat::count_as_heartbeat;
 use super::input::RegistrationInput;
 use super::parse::{self, ParsedRegistration};
+use super::secret::generate_secret;
 use super::view::{RegisteredView, ServiceView};
 use crate::extract::{IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name};
 use crate::hub::Hub;
@@ -51,6 +52,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
     params(
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision, or at one of several; `*`: only if it exists."),
         ("If-None-Match" = Option<String>, Header, description = "`*`: only if it does not exist."),
+        ("dry_run" = Option<bool>, Query, description = "Change nothing: the answer is 200 with the service as it would be."),
         IdempotencyKeyHeader,
     ),
     request_body = RegistrationInput,
@@ -67,10 +69,11 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn register(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
-    params: Params,
+    mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
+    let is_dry_run = params.flag("dry_run");
     params.finish()?;
     let expected = if_match(&change.headers)?;
     let only_new = if_none_match_any(&change.headers)?;
@@ -83,6 +86,9 @@ pub(super) async fn register(
         hub.require_formats(formats, field, hub.deadline()).await?;
     }
     add_preconditions(&hub, &mut parsed.registration, expected.as_ref(), only_new).await?;
+    if is_dry_run {
+        return preview(&hub, &change, &parsed.registration).await;
+    }
     let name = parsed.registration.name.clone();
     let instances: Vec<_> = parsed.registration.instances.iter().map(|(id, ..)| id.clone()).collect();
     let command = Command::Register(Box::new(parsed.registration));
@@ -115,6 +121,21 @@ pub(super) async fn register(
     if created && let Ok(location) = HeaderValue::from_str(&format!("{PREFIX}/services/{}", service.name)) {
         response.headers_mut().insert(LOCATION, location);
     }
+    Ok(response)
+}
+
+/// The response to a dry run.
+async fn preview(
+    hub: &Hub,
+    change: &ChangeRequest,
+    registration: &Registration,
+) -> Result<Response, Problem> {
+    let state = hub.read_control(true, hub.deadline()).await?;
+    let service = state.preview_registration(registration, hub.clock.now())?;
+    let shown = ServiceView::new(&service, &state, &change.caller.0);
+    let mut response =
+        Json(RegisteredView { service: shown, revision: service.revision, secret: None }).into_response();
+    set_change_headers(hub, &mut response, &service, state.revision);
     Ok(response)
 }
 
@@ -224,7 +245,9 @@ fn keep_settings(registration: &mut Registration, old: &Service) {
     *registration = Registration {
         name: registration.name.clone(),
         instances: std::mem::take(&mut registration.instances),
+        label: registration.label.take(),
         fresh_secret: Arc::clone(&registration.fresh_secret),
+        is_own_secret: registration.is_own_secret,
         if_revision: registration.if_revision,
         version: old.version.clone(),
         delivery: old.delivery.clone(),
@@ -242,14 +265,6 @@ fn keep_settings(registration: &mut Registration, old: &Service) {
 pub(super) fn set_change_headers(hub: &Hub, response: &mut Response, service: &Service, index: u64) {
     set_revision_headers(hub, response.headers_mut(), index, Consistency::Linearizable);
     set_etag(response.headers_mut(), service.revision);
-}
-
-/// A signing secret: `whsec_` and base64 of 32 random bytes.
-pub(crate) fn generate_secret(hub: &Hub) -> Arc<str> {
-    use base64::Engine as _;
-    let mut bytes = [0; 32];
-    hub.ids.fill_secret(&mut bytes);
-    format!("whsec_{}", base64::engine::general_purpose::STANDARD.encode(bytes)).into()
 }
 
 /// Remove a service

@@ -54,6 +54,14 @@ pub struct RegistrationInput {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, max_items = 50)]
     pub tags: Vec<String>,
+    /// Names the manifest that manages it. If left out, an existing service keeps its label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 100)]
+    pub label: Option<String>,
+    /// Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead of a random one. For
+    /// an existing service, it must be one of its valid secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signing_secret: Option<String>,
 }
 
 /// An instance of a service.
@@ -108,6 +116,10 @@ pub struct DeliveryInput {
     /// How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: Option<String>,
+    /// `envelope` (the default): the body is the whole message. `content`: it is only the content, and the other fields are `ce-*`
+    /// headers, as CloudEvents has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
 }
 
 /// How failed deliveries are retried. The delay is `uniform(0, min(cap, base·2^n))`.
@@ -223,6 +235,15 @@ pub struct BreakerInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 86_400)]
     pub max_open_s: Option<u32>,
+}
+
+/// The next signing secret.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[schema(example = json!({}))]
+pub struct SecretInput {
+    /// Base64 of 24 to 64 bytes, with or without `whsec_` before it; a random one if left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signing_secret: Option<String>,
 }
 
 /// Whether an instance is under maintenance.

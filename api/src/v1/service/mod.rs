@@ -10,6 +10,7 @@ mod last_checks;
 mod list;
 mod operate;
 mod parse;
+mod secret;
 mod test_delivery;
 mod view;
 mod watch;
@@ -19,15 +20,15 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use change::generate_secret;
 pub(super) use health_view::ServiceStatus;
 pub use health_view::{
     HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,
 };
 pub use input::{
     DeliveryInput, HealthCheckInput, InstanceInput, MaintenanceInput, RegistrationInput, RetryInput,
-    TransactionsInput,
+    SecretInput, TransactionsInput,
 };
+pub(super) use secret::generate_secret;
 pub use view::{
     BacklogView, DeliveryView, HealthCheckView, InstanceView, RegisteredView, RetryView, Route, RoutesView,
     SecretView, ServicePage, ServiceView, TestView, TransactionsView,
@@ -50,7 +51,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(list::backlog))
         .routes(routes!(operate::pause))
         .routes(routes!(operate::resume))
-        .routes(routes!(operate::rotate_secret))
+        .routes(routes!(secret::rotate_secret))
         .routes(routes!(test_delivery::test))
         .routes(routes!(change::deregister_instance))
         .routes(routes!(operate::maintenance))

@@ -1,4 +1,4 @@
-//! Operator actions on services: pause, maintenance, secrets.
+//! Operator actions on services: pause and maintenance.
 
 use std::sync::Arc;
 
@@ -7,17 +7,15 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use hub_core::control::{Formats, ServiceChange};
-use hub_core::error::code;
-use hub_core::id::ServiceName;
 
-use super::change::{authorized_service, generate_secret, if_match_only, instance_id, set_change_headers};
+use super::change::{authorized_service, if_match_only, instance_id, set_change_headers};
 use super::command::ServiceRequest;
 use super::input::MaintenanceInput;
-use super::view::{SecretView, ServiceView};
+use super::view::ServiceView;
 use crate::extract::{Params, if_match, read_body};
 use crate::hub::Hub;
 use crate::json;
-use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::end_cooldowns;
 use crate::v1::control::{ChangeRequest, ChangeResult};
@@ -156,61 +154,4 @@ fn read_maintenance(body: &[u8]) -> Result<bool, Problem> {
         }
         maintenance.unwrap_or_default()
     })
-}
-
-/// Change the signing secret
-///
-/// Deliveries are signed with the new secret at once. For another 24 hours, they are also signed with the previous ones.
-#[utoipa::path(
-    post,
-    path = "/api/v1/services/{name}/secret/rotate",
-    operation_id = "rotateServiceSecret",
-    tag = "services",
-    params(
-        ("name" = String, Path, description = "The service's name."),
-        ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
-        IdempotencyKeyHeader,
-        ReasonHeader,
-    ),
-    responses((status = 200, description = "The new secret.", body = SecretView)),
-)]
-pub(super) async fn rotate_secret(
-    State(hub): State<Arc<Hub>>,
-    change: ChangeRequest,
-    Path(name): Path<String>,
-    params: Params,
-    body: Body,
-) -> Result<Response, Problem> {
-    let service = authorized_service(&change, &name)?;
-    let expected = if_match_only(&hub, &change, params, body).await?;
-    let rotation = ServiceChange::RotateSecret { secret: generate_secret(&hub) };
-    let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
-    let changed = request.apply("service.rotate_secret", rotation).await;
-    let changed = changed.map_err(|problem| too_many_secrets(&hub, &service, problem))?;
-    let index = changed.index;
-    let (service, _, secret) = changed.service()?;
-    let Some(secret) = secret else {
-        tracing::error!("the reply to a secret rotation has no secret");
-        return Err(Problem::internal());
-    };
-    let previous_valid_until = service.secrets.iter().filter_map(|held| held.valid_until).max();
-    let view = SecretView { secret, previous_valid_until, revision: service.revision };
-    let mut response = Json(view).into_response();
-    set_change_headers(&hub, &mut response, &service, index);
-    let no_store = axum::http::HeaderValue::from_static("no-store");
-    response.headers_mut().insert(axum::http::header::CACHE_CONTROL, no_store);
-    Ok(response)
-}
-
-/// The call has no fields that could be invalid, so this refusal means that too many secrets are valid.
-fn too_many_secrets(hub: &Hub, service: &ServiceName, problem: Problem) -> Problem {
-    if problem.code() != code::INVALID_FIELDS {
-        return problem;
-    }
-    let state = hub.view.current();
-    let secrets = state.services.get(service).map(|service| &*service.secrets).unwrap_or_default();
-    let end = secrets.iter().filter_map(|secret| secret.valid_until).min();
-    let wait = end.map(|end| end.since(hub.clock.now())).unwrap_or_default();
-    Problem::new(code::TOO_MANY_SECRETS, format!("{} secrets of {service} are valid", secrets.len()))
-        .retry_after(wait)
 }

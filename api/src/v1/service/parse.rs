@@ -1,21 +1,20 @@
 //! Parses a registration into a command. Collects every mistake, and refuses fields that are planned but not supported yet.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use hub_core::breaker;
 use hub_core::control::Registration;
 use hub_core::delivery::RetryPolicy;
 use hub_core::error::{FieldError, code};
-use hub_core::hash::StableHash;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{
-    CheckKind, DeliveryMode, DeliverySettings, HealthCheck, KeyFormat, MAX_INSTANCES, TargetUrl,
+    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, KeyFormat, MAX_INSTANCES, TargetUrl,
     check_registration,
 };
 use serde_json::value::RawValue;
 
+use super::secret::read_signing_secret;
 use crate::hub::UrlPolicy;
 use crate::json::{self, Path, Reader};
 use crate::problem::Problem;
@@ -32,7 +31,7 @@ const MAX_ITEMS: usize = 1_000;
 /// A registration that was read.
 pub(super) struct ParsedRegistration {
     pub(super) registration: Registration,
-    /// Whether it has only the service's name and instances, but no settings.
+    /// Whether it has only the service's name, instances, label and secret, but no settings.
     pub(super) instances_only: bool,
     /// Whether its only instance is given in the short form.
     is_short_form: bool,
@@ -77,6 +76,8 @@ fn read(
     let is_short = short.is_some();
     let instances = reader.array("instances", MAX_INSTANCES, instance);
     let instances = merge_short_form(reader, short, instances);
+    let label = reader.text("label").map(arc);
+    let own_secret = read_signing_secret(reader);
     let instances_only = reader.is_exhausted();
     let delivery = reader.object("delivery", delivery).unwrap_or_default();
     let retry = reader.object("retry", retry).unwrap_or_default();
@@ -108,7 +109,9 @@ fn read(
         message_types,
         metadata,
         tags,
-        fresh_secret: secret,
+        label,
+        is_own_secret: own_secret.is_some(),
+        fresh_secret: own_secret.unwrap_or(secret),
         if_revision: None,
     };
     Some(ParsedRegistration { registration, instances_only, is_short_form: is_short })
@@ -153,20 +156,10 @@ fn instance(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> 
     Some((id?, url?.into(), weight.unwrap_or(DEFAULT_WEIGHT)))
 }
 
-/// The id of an instance without one. It is derived from the URL, so that registering again changes nothing.
+/// The id of an instance without one.
 fn instance_id(url: &str) -> Result<InstanceId, String> {
     let parsed: TargetUrl = url.parse().map_err(|error: hub_core::registry::UrlError| error.to_string())?;
-    let normal = parsed.to_string();
-    let authority = normal.split_once("://").map_or(normal.as_str(), |(_, authority)| authority);
-    let authority = authority.split_once('/').map_or(authority, |(host, _)| host);
-    let mut id: String =
-        authority.chars().map(|char| if matches!(char, ':' | '[' | ']') { '-' } else { char }).collect();
-    if !parsed.path.is_empty() || id.len() > 80 {
-        id = id.chars().take(80).collect();
-        // Writing to a string cannot fail.
-        let _infallible = write!(id, "-{:016x}", StableHash::default().text(&normal).finish());
-    }
-    id.trim_start_matches(['-', '.', '_']).parse().map_err(|error: hub_core::id::NameError| error.to_string())
+    parsed.instance_id().map_err(|error| error.to_string())
 }
 
 fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
@@ -190,8 +183,17 @@ fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
             KeyFormat::Bare
         }
     };
+    let body = match reader.text("body").as_deref() {
+        None | Some("envelope") => BodyFormat::Envelope,
+        Some("content") => BodyFormat::Content,
+        Some(_) => {
+            reader.invalid("body", "must be \"envelope\" or \"content\"");
+            BodyFormat::Envelope
+        }
+    };
     let settings = DeliverySettings {
         mode,
+        body,
         path: reader.text("path").map_or(defaults.path, arc),
         timeout_ms: bounded_number(&mut reader, "timeout_ms", 100, 300_000).unwrap_or(defaults.timeout_ms),
         max_concurrency: bounded_number(&mut reader, "max_concurrency", 1, 200)

@@ -58,6 +58,9 @@ pub struct ServiceView {
     pub metadata: Option<Box<RawValue>>,
     /// Tags for filters.
     pub tags: Vec<String>,
+    /// Names the manifest that manages it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     /// Log index of its last change; also sent as `ETag`.
     pub revision: u64,
     /// When it was first registered.
@@ -127,6 +130,9 @@ pub struct DeliveryView {
     /// How the `Idempotency-Key` header is written: `bare` or `quoted`.
     #[schema(value_type = String)]
     pub idempotency_key: &'static str,
+    /// What the body of a pushed message holds: `envelope` or `content`.
+    #[schema(value_type = String, required = false)]
+    pub body: &'static str,
 }
 
 /// How failed deliveries are retried.
@@ -186,6 +192,7 @@ impl ServiceView {
         Self {
             name: service.name.to_string(),
             version: service.version.as_deref().map(str::to_owned),
+            label: service.label.as_deref().map(str::to_owned),
             status: ServiceStatus::of(service, state),
             paused: service.paused,
             pause: service.pause.as_ref().map(ServicePause::from),
@@ -200,6 +207,7 @@ impl ServiceView {
                 max_age_s: delivery.max_age_s,
                 rate_per_second: delivery.rate_per_second,
                 idempotency_key: delivery.idempotency_key.as_str(),
+                body: delivery.body.as_str(),
             },
             retry: RetryView {
                 base_ms: retry.base_ms,
@@ -244,7 +252,7 @@ pub struct RegisteredView {
     pub service: ServiceView,
     /// Its revision, for `If-Match`.
     pub revision: u64,
-    /// Signs its deliveries (Standard Webhooks). Shown only in this answer, and only if the service is new.
+    /// Signs its deliveries (Standard Webhooks). Shown only in this answer, and only if the hub made it for a new service.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")]
     pub secret: Option<Arc<str>>,

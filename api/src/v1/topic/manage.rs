@@ -11,12 +11,13 @@ use hub_core::access::Scope;
 use hub_core::control::{Command, Registration, TopicCommand};
 use hub_core::error::code;
 use hub_core::registry::DeliveryMode;
-use hub_types::topic::TopicView;
+use hub_types::topic::{TopicInput, TopicView};
 
 use super::read::topic_view;
-use super::{propose, topic_name};
-use crate::extract::Params;
+use super::{MAX_BODY_BYTES, propose, topic_name};
+use crate::extract::{Params, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
+use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
@@ -33,6 +34,7 @@ const MANAGERS: [Scope; 2] = [Scope::TopicsManage, Scope::ClusterAdmin];
     operation_id = "createTopic",
     tag = "topics",
     params(("name" = String, Path, description = "The topic's name."), ReasonHeader, IdempotencyKeyHeader),
+    request_body = Option<TopicInput>,
     responses(
         (status = 201, description = "Created.", body = TopicView),
         (status = 200, description = "It exists already.", body = TopicView),
@@ -49,8 +51,12 @@ pub(super) async fn create(
     let topic = name.parse().map_err(|error| {
         Problem::new(code::BAD_REQUEST, format!("in the path: the name of a topic {error}"))
     })?;
-    change.require_path_only(&hub, params, body).await?;
-    let registration = Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub));
+    params.finish()?;
+    reject_preconditions(&change.headers)?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
+    let label = json::read_valid(&body.bytes, |reader| reader.text("label").map(Arc::from))?;
+    let registration =
+        Registration { label, ..Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub)) };
     let changed =
         propose(&hub, &change, "topic.create", name, Command::Register(Box::new(registration))).await?;
     let index = changed.index;

@@ -80,6 +80,7 @@ pub(super) fn topic_view(topic: &Service, state: &control::State) -> TopicView {
     let subscriptions = state.subscriptions.get(&topic.name).into_iter().flatten();
     TopicView {
         name: topic.name.to_string(),
+        label: topic.label.as_deref().map(str::to_owned),
         paused: topic.paused,
         subscriptions: subscriptions.map(|(service, filters)| subscription_view(service, filters)).collect(),
         created_at: topic.created_at,
@@ -90,6 +91,7 @@ pub(super) fn subscription_view(service: &ServiceName, subscription: &Subscripti
     let strings = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
     SubscriptionView {
         service: service.to_string(),
+        label: subscription.label.as_deref().map(str::to_owned),
         message_types: strings(&subscription.message_types),
         metadata: subscription
             .metadata

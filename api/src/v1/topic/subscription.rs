@@ -16,7 +16,7 @@ use hub_core::topic::Subscription;
 use hub_types::topic::{SubscriptionInput, SubscriptionView};
 
 use super::read::subscription_view;
-use super::{propose, topic_name};
+use super::{MAX_BODY_BYTES, propose, topic_name};
 use crate::extract::{Params, read_optional_body, reject_preconditions, service_name};
 use crate::hub::Hub;
 use crate::json;
@@ -24,7 +24,6 @@ use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
 
-const MAX_BODY_BYTES: usize = 16 << 10;
 /// Most items in a list of a filter.
 const MAX_ITEMS: usize = 100;
 
@@ -62,7 +61,10 @@ pub(super) async fn subscribe(
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let subscription = Arc::new(parse(&body.bytes)?);
-    let view = subscription_view(&service, &subscription);
+    let mut view = subscription_view(&service, &subscription);
+    let kept_label =
+        || hub.view.current().subscriptions.get(&topic)?.get(&service)?.label.as_deref().map(str::to_owned);
+    view.label = view.label.or_else(kept_label);
     let resource = format!("{topic}/{service}");
     let command = Command::Topic(TopicCommand::Subscribe { topic, service, subscription });
     let changed = propose(&hub, &change, "topic.subscribe", resource, command).await?;
@@ -116,6 +118,7 @@ fn parse(body: &[u8]) -> Result<Subscription, Problem> {
         let lists = reader.text_lists("metadata", MAX_ITEMS).into_iter().flatten();
         Subscription {
             message_types,
+            label: reader.text("label").map(Arc::from),
             metadata: lists.map(|(name, values)| (name.into(), shared(values))).collect(),
         }
     })?;

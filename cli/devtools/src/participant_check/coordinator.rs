@@ -104,6 +104,7 @@ impl Coordinator {
             message_types: Vec::new(),
             metadata: None,
             tags: Vec::new(),
+            label: None,
             paused: false,
             pause: None,
             secrets: secret.into_iter().collect(),

@@ -378,6 +378,9 @@ impl codec::Command for Command {
         if let Some(command) = decode_newer(&envelope)? {
             return Ok(Decoded::Value(command));
         }
+        if let Some(command) = topic::decode(&envelope)? {
+            return Ok(Decoded::Value(Self::Topic(command)));
+        }
         if envelope.version != 1 {
             return envelope.unknown();
         }
@@ -420,8 +423,6 @@ impl codec::Command for Command {
                     Self::Breaker(command)
                 } else if let Some(command) = transaction_command::decode(kind, body)? {
                     Self::Transaction(command)
-                } else if let Some(command) = topic::decode(kind, body)? {
-                    Self::Topic(command)
                 } else if let Some(command) = job::decode(kind, body)? {
                     Self::Job(command)
                 } else {

@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::KIND_REGISTER;
 use super::shared::{
-    DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, LimitsV1, RetryV1, ServiceOptionsV1,
+    BodyFormatV1, DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, LimitsV1, RetryV1,
+    ServiceOptionsV1,
 };
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::control::Registration;
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::DeliveryMode;
+use crate::registry::{BodyFormat, DeliveryMode};
 
 #[derive(Serialize, Deserialize)]
 struct RegisterV1 {
@@ -66,6 +67,15 @@ struct RegisterV6 {
     mode: DeliveryModeV1,
 }
 
+/// A registration with a body format, a label, or the caller's own secret.
+#[derive(Serialize, Deserialize)]
+struct RegisterV7 {
+    sixth: RegisterV6,
+    body: BodyFormatV1,
+    label: Option<Arc<str>>,
+    is_own_secret: bool,
+}
+
 impl From<&Registration> for RegisterV1 {
     fn from(registration: &Registration) -> Self {
         Self {
@@ -98,7 +108,9 @@ impl From<RegisterV1> for Registration {
             message_types: register.message_types,
             metadata: register.metadata,
             tags: register.tags,
+            label: None,
             fresh_secret: register.fresh_secret,
+            is_own_secret: false,
             if_revision: register.if_revision,
         }
     }
@@ -149,6 +161,14 @@ impl From<RegisterV6> for Registration {
     }
 }
 
+impl From<RegisterV7> for Registration {
+    fn from(register: RegisterV7) -> Self {
+        let mut whole = Self::from(register.sixth);
+        whole.delivery.body = register.body.into();
+        Self { label: register.label, is_own_secret: register.is_own_secret, ..whole }
+    }
+}
+
 pub(super) fn encode(registration: &Registration) -> Envelope {
     let first = RegisterV1::from(registration);
     let check = HealthCheckV2::from(&registration.health_check);
@@ -157,9 +177,22 @@ pub(super) fn encode(registration: &Registration) -> Envelope {
         ServiceOptionsV1::new(&registration.delivery, &registration.retry, &registration.health_check);
     let transactions_path = registration.transactions_path.clone();
     let mode = registration.delivery.mode;
-    if mode != DeliveryMode::Push {
+    let body = registration.delivery.body;
+    let label = registration.label.clone();
+    let is_own_secret = registration.is_own_secret;
+    let needs_v7 = body != BodyFormat::Envelope || label.is_some() || is_own_secret;
+    if needs_v7 || mode != DeliveryMode::Push {
         let fifth = RegisterV5 { second: RegisterV2 { first, check }, limits, transactions_path, options };
-        return Envelope::required(KIND_REGISTER, 6, &RegisterV6 { fifth, mode: mode.into() });
+        let sixth = RegisterV6 { fifth, mode: mode.into() };
+        return if needs_v7 {
+            Envelope::required(
+                KIND_REGISTER,
+                7,
+                &RegisterV7 { sixth, body: body.into(), label, is_own_secret },
+            )
+        } else {
+            Envelope::required(KIND_REGISTER, 6, &sixth)
+        };
     }
     if !options.is_empty() {
         let second = RegisterV2 { first, check };
@@ -190,6 +223,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Option<Registration>, CodecE
         (KIND_REGISTER, 4) => decode_body::<RegisterV4>(body)?.into(),
         (KIND_REGISTER, 5) => decode_body::<RegisterV5>(body)?.into(),
         (KIND_REGISTER, 6) => decode_body::<RegisterV6>(body)?.into(),
+        (KIND_REGISTER, 7) => decode_body::<RegisterV7>(body)?.into(),
         _ => return Ok(None),
     }))
 }
@@ -202,5 +236,5 @@ pub(super) fn size_hint(registration: &Registration) -> usize {
     let headers: usize = headers.map(|(name, value)| 4 + name.len() + value.len()).sum();
     let lists = registration.message_types.iter().chain(&registration.tags);
     let lists: usize = lists.map(|item| 2 + item.len()).sum();
-    512 + instances + headers + lists + text(&registration.metadata)
+    512 + instances + headers + lists + text(&registration.metadata) + text(&registration.label)
 }

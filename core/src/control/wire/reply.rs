@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::breaker::RefusedV1;
 use super::job::JobV1;
 use super::record::RecordV1;
-use super::service::{ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6};
+use super::service::{ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7};
 use super::shared::{DeliveryModeV1, HealthCheckV2};
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
 use super::{KIND_REPLY, KIND_REPLY_TRANSACTION};
@@ -38,6 +38,7 @@ pub(super) enum RefusalV1 {
     NoTopic,
     NoSubscription,
     TooManySubscribers,
+    SecretMismatch,
 }
 
 impl From<&Refusal> for RefusalV1 {
@@ -63,6 +64,7 @@ impl From<&Refusal> for RefusalV1 {
             Refusal::NoTopic => Self::NoTopic,
             Refusal::NoSubscription => Self::NoSubscription,
             Refusal::TooManySubscribers => Self::TooManySubscribers,
+            Refusal::SecretMismatch => Self::SecretMismatch,
         }
     }
 }
@@ -88,6 +90,7 @@ impl From<RefusalV1> for Refusal {
             RefusalV1::NoTopic => Self::NoTopic,
             RefusalV1::NoSubscription => Self::NoSubscription,
             RefusalV1::TooManySubscribers => Self::TooManySubscribers,
+            RefusalV1::SecretMismatch => Self::SecretMismatch,
         }
     }
 }
@@ -109,9 +112,13 @@ enum ReplyV1 {
     ServiceWithOptions { service: Box<ServiceV5>, created: bool, secret: Option<Arc<str>> },
     Job(Box<JobV1>),
     ServiceWithMode { service: Box<ServiceV6>, created: bool, secret: Option<Arc<str>> },
+    LabelledService { service: Box<ServiceV7>, created: bool, secret: Option<Arc<str>> },
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
+    if let Some(labelled) = ServiceV7::if_needed(service) {
+        return ReplyV1::LabelledService { service: Box::new(labelled), created, secret };
+    }
     if let Some(with_mode) = ServiceV6::if_needed(service) {
         return ReplyV1::ServiceWithMode { service: Box::new(with_mode), created, secret };
     }
@@ -171,6 +178,9 @@ impl From<ReplyV1> for Reply {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::ServiceWithMode { service, created, secret } => {
+                Self::Service { service: Arc::new((*service).into()), created, secret }
+            }
+            ReplyV1::LabelledService { service, created, secret } => {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::Changed(count) => Self::Changed(count),

@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::KIND_SNAPSHOT_SERVICE;
 use super::shared::{
-    DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1, ServiceOptionsV1,
+    BodyFormatV1, DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1,
+    ServiceOptionsV1,
 };
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{Instance, Pause, PauseCause, Secret, Service};
+use crate::registry::{BodyFormat, Instance, Pause, PauseCause, Secret, Service};
 use crate::time::Timestamp;
 
 #[derive(Serialize, Deserialize)]
@@ -123,6 +124,7 @@ impl From<ServiceV1> for Service {
             message_types: service.message_types,
             metadata: service.metadata,
             tags: service.tags,
+            label: None,
             paused: service.paused,
             pause: None,
             secrets: service.secrets.into_iter().map(secret).collect(),
@@ -290,7 +292,13 @@ pub(super) struct ServiceV6 {
 impl ServiceV6 {
     /// `None` if an earlier version can express it.
     pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        (!service.is_pushed()).then(|| Self { fifth: service.into(), mode: service.delivery.mode.into() })
+        (!service.is_pushed()).then(|| service.into())
+    }
+}
+
+impl From<&Service> for ServiceV6 {
+    fn from(service: &Service) -> Self {
+        Self { fifth: service.into(), mode: service.delivery.mode.into() }
     }
 }
 
@@ -302,9 +310,40 @@ impl From<ServiceV6> for Service {
     }
 }
 
+/// A service with a body format or a label.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ServiceV7 {
+    sixth: ServiceV6,
+    body: BodyFormatV1,
+    label: Option<Arc<str>>,
+}
+
+impl ServiceV7 {
+    /// `None` if an earlier version can express it.
+    pub(super) fn if_needed(service: &Service) -> Option<Self> {
+        let body = service.delivery.body;
+        (body != BodyFormat::Envelope || service.label.is_some()).then(|| Self {
+            sixth: service.into(),
+            body: body.into(),
+            label: service.label.clone(),
+        })
+    }
+}
+
+impl From<ServiceV7> for Service {
+    fn from(service: ServiceV7) -> Self {
+        let mut whole = Self::from(service.sixth);
+        whole.delivery.body = service.body.into();
+        whole.label = service.label;
+        whole
+    }
+}
+
 /// A service as snapshots store it.
 pub(super) fn encode(service: &Service) -> Envelope {
-    if let Some(with_mode) = ServiceV6::if_needed(service) {
+    if let Some(labelled) = ServiceV7::if_needed(service) {
+        Envelope::required(KIND_SNAPSHOT_SERVICE, 7, &labelled)
+    } else if let Some(with_mode) = ServiceV6::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 6, &with_mode)
     } else if let Some(with_options) = ServiceV5::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 5, &with_options)
@@ -329,6 +368,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Service, CodecError> {
         4 => decode_body::<ServiceV4>(body)?.into(),
         5 => decode_body::<ServiceV5>(body)?.into(),
         6 => decode_body::<ServiceV6>(body)?.into(),
+        7 => decode_body::<ServiceV7>(body)?.into(),
         version => return Err(CodecError::Unknown { kind: envelope.kind, version }),
     })
 }

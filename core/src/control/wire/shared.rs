@@ -10,7 +10,9 @@ use crate::breaker::Config;
 use crate::control::Member;
 use crate::delivery::RetryPolicy;
 use crate::id::NodeId;
-use crate::registry::{CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat};
+use crate::registry::{
+    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat,
+};
 use crate::time::Timestamp;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -192,6 +194,7 @@ impl From<DeliveryV1> for DeliverySettings {
             max_age_s: delivery.max_age_s,
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
+            body: BodyFormat::Envelope,
         }
     }
 }
@@ -321,3 +324,4 @@ impl From<MemberV1> for Member {
 }
 
 frozen!(enum DeliveryModeV1 of DeliveryMode { Push {}, Pull {}, Topic {} });
+frozen!(enum BodyFormatV1 of BodyFormat { Envelope {}, Content {} });

@@ -311,7 +311,7 @@ fn decode_part(
             let service = service::decode(envelope)?;
             state.services.insert(service.name.clone(), Arc::new(service));
         }
-        (KIND_SNAPSHOT_SUBSCRIPTION, 1) => topic::decode_part(state, &envelope.body)?,
+        (KIND_SNAPSHOT_SUBSCRIPTION, 1 | 2) => topic::decode_part(state, envelope)?,
         (KIND_SNAPSHOT_TRANSACTION, _) => state.transactions.put(read_transaction(envelope)?),
         (KIND_SNAPSHOT_PAUSE, 1) => {
             state.transactions.pause = Some(decode_body::<PauseV1>(&envelope.body)?.into());

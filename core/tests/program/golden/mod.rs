@@ -5,6 +5,7 @@
 
 mod decisions;
 mod jobs;
+mod labels;
 mod service_options;
 mod topics;
 mod transaction;
@@ -26,7 +27,7 @@ use hub_core::delivery::RetryPolicy;
 use hub_core::id::{InstanceId, NodeId, RequestId, ServiceName};
 use hub_core::port::{Entry, MemoryMachine as _, Submitted};
 use hub_core::registry::{
-    CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, Secret, Service,
+    BodyFormat, CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, Secret, Service,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -65,6 +66,7 @@ fn registration() -> Registration {
             max_age_s: Some(86_400),
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
+            body: BodyFormat::Envelope,
             mode: hub_core::registry::DeliveryMode::Push,
         },
         retry: RetryPolicy {
@@ -89,7 +91,9 @@ fn registration() -> Registration {
         message_types: vec!["a".into(), "Ä".into()],
         metadata: Some("{\"team\":\"x\"}".into()),
         tags: vec!["blue".into()],
+        label: None,
         fresh_secret: secret(1),
+        is_own_secret: false,
         if_revision: Some(70_000),
     }
 }
@@ -349,6 +353,7 @@ fn service() -> Service {
         message_types: registration.message_types,
         metadata: registration.metadata,
         tags: registration.tags,
+        label: None,
         paused: true,
         pause: None,
         secrets: vec![
@@ -480,7 +485,7 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 #[test]
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
-    let all = all.chain(decisions::commands()).chain(topics::commands());
+    let all = all.chain(decisions::commands()).chain(topics::commands()).chain(labels::commands());
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {
@@ -500,7 +505,7 @@ fn commands_of_every_release_are_read() {
 #[test]
 fn replies_of_every_release_are_read() {
     let all = replies().into_iter().chain(breaker_replies()).chain(transaction::replies());
-    let all = all.chain(topics::replies());
+    let all = all.chain(topics::replies()).chain(labels::replies());
     for (name, expected) in
         all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies())
     {

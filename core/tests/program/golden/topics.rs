@@ -16,7 +16,7 @@ fn topic() -> ServiceName {
 
 fn subscription() -> Arc<Subscription> {
     let metadata = [("region".into(), vec!["eu".into(), "us".into()])].into();
-    Arc::new(Subscription { message_types: vec!["order.*".into()], metadata })
+    Arc::new(Subscription { message_types: vec!["order.*".into()], metadata, label: None })
 }
 
 fn register(name: ServiceName, mode: DeliveryMode) -> Command {

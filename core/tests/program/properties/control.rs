@@ -62,7 +62,9 @@ impl Cmd {
                 Command::Register(Box::new(Registration {
                     instances: instances.into_iter().map(instance).collect(),
                     health_check: HealthCheck { kind, ..HealthCheck::default() },
+                    label: None,
                     fresh_secret: secret_of(secret).into(),
+                    is_own_secret: false,
                     if_revision: at,
                     ..registration(service_name(name))
                 }))

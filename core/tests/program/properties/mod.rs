@@ -35,7 +35,9 @@ fn registration(name: ServiceName) -> Registration {
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        label: None,
         fresh_secret: "whsec_000000000000000000000000".into(),
+        is_own_secret: false,
         if_revision: None,
     }
 }
@@ -54,6 +56,7 @@ fn service_of(instances: impl Iterator<Item = Instance>) -> Service {
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        label: None,
         paused: false,
         pause: None,
         secrets: Vec::new(),

@@ -100,6 +100,7 @@ catalogue! {
     1311 NO_TOPIC 404 "No such topic" "No topic has this name." "Check the name. `message-hub topics list` shows all topics, and `message-hub topics create` creates one."
     1312 NO_SUBSCRIPTION 404 "No such subscription" "The service has no subscription to this topic." "Check the names. `message-hub topics get` shows the subscriptions of a topic."
     1313 TOO_MANY_SUBSCRIBERS 409 "Topic has too many subscribers" "A topic has at most 100 subscribers." "Remove a subscription, or publish to a second topic."
+    1314 SECRET_MISMATCH 409 "Service has another signing secret" "A registration sets `signing_secret` only for a new service. This one is not among the valid secrets of the existing service." "Use the current secret. To change it, run `message-hub services secret rotate NAME --secret-file FILE` first."
     1401 NO_LEADER 503 "No leader" "The cluster has no leader at the moment: an election is running, or a majority of nodes is down." "Try again after `Retry-After`. If it persists, start the missing nodes."
     1402 UNKNOWN_OUTCOME 504 "Outcome unknown" "The deadline passed after the write was sent, so it may or may not have been done." "Ask again with the same Idempotency-Key, or look the message up by its id."
     1403 OVERLOADED 503 "Node is too busy" "Too many requests wait in this node." "Try again after `Retry-After`."

@@ -88,7 +88,9 @@ pub(crate) fn registration(name: &str, (id, url): (&str, &str)) -> Registration 
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        label: None,
         fresh_secret: format!("whsec_{:032}", 1).into(),
+        is_own_secret: false,
         if_revision: None,
     }
 }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use hub_core::id::NodeId;
 use hub_core::message::IdempotencyKey;
+use hub_core::port::KeyUse;
 use hub_core::time::Timestamp;
 use sqlx::PgConnection;
 use uuid::Uuid;
@@ -85,12 +86,12 @@ pub(super) async fn find_existing(
     Ok(outcomes)
 }
 
-/// Whether a message was accepted under each key with the same body.
+/// What each key was used for.
 pub(in crate::postgres) async fn find_repeats(
     pool: &PoolHandle,
     keys: &[IdempotencyKey],
     deadline: Instant,
-) -> Result<Vec<bool>, PgError> {
+) -> Result<Vec<KeyUse>, PgError> {
     match query_repeats(pool, keys, deadline).await {
         Err(error) if error.is_data_exception() => {}
         result => return result,
@@ -99,7 +100,7 @@ pub(in crate::postgres) async fn find_repeats(
     for key in keys {
         match query_repeats(pool, std::slice::from_ref(key), deadline).await {
             // The server cannot store this key, so no message has it.
-            Err(error) if error.is_data_exception() => repeats.push(false),
+            Err(error) if error.is_data_exception() => repeats.push(KeyUse::Unused),
             result => repeats.extend(result?),
         }
     }
@@ -110,7 +111,7 @@ async fn query_repeats(
     pool: &PoolHandle,
     keys: &[IdempotencyKey],
     deadline: Instant,
-) -> Result<Vec<bool>, PgError> {
+) -> Result<Vec<KeyUse>, PgError> {
     let callers: Vec<String> = keys.iter().map(|key| text::escape(&key.caller).into_owned()).collect();
     let names: Vec<String> = keys.iter().map(|key| text::escape(&key.key).into_owned()).collect();
     let query = || sqlx::query(FIND_KEYS).bind(callers.clone()).bind(names.clone());
@@ -119,8 +120,8 @@ async fn query_repeats(
     for row in &results {
         first.insert(row::get(row, "ordinal")?, row::get(row, "fingerprint")?);
     }
-    let same = |(position, key): (i64, &IdempotencyKey)| {
-        first.get(&position).is_some_and(|fingerprint| *fingerprint == key.fingerprint.0)
-    };
-    Ok((1..).zip(keys).map(same).collect())
+    Ok((1..)
+        .zip(keys)
+        .map(|(position, key)| KeyUse::of(key, first.get(&position).map(Vec::as_slice)))
+        .collect())
 }

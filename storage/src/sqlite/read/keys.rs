@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use hub_core::message::IdempotencyKey;
+use hub_core::port::KeyUse;
 use hub_core::time::Timestamp;
 
 use super::Reader;
@@ -25,20 +26,21 @@ const UPDATE_STORED_AT: &str =
     "UPDATE idempotency SET stored_at = ?3 WHERE caller = ?1 AND key = ?2 AND stored_at <> ?3";
 
 impl Reader {
-    /// Whether each key was stored after that time, with the same body.
+    /// What each key was used for after that time.
     pub(in crate::sqlite) async fn repeats(
         &self,
         keys: &[IdempotencyKey],
         since: Timestamp,
-    ) -> Result<Vec<bool>, DbError> {
+    ) -> Result<Vec<KeyUse>, DbError> {
         let names: Vec<_> = keys.iter().map(scoped_key).collect();
         let connection = self.up_to_date_pool().await?.acquire().await;
         let mut connection = connection.map_err(DbError::sql("looking up idempotency keys"))?;
         let stored = idempotency::find(&mut connection, &names).await?;
-        let is_repeat = |(name, key): (_, &IdempotencyKey)| {
-            stored.get(name).is_some_and(|row| row.stored_at > since && row.fingerprint == key.fingerprint)
+        let key_use = |(name, key): (_, &IdempotencyKey)| {
+            let row = stored.get(name).filter(|row| row.stored_at > since);
+            KeyUse::of(key, row.map(|row| row.fingerprint.0.as_slice()))
         };
-        Ok(names.iter().zip(keys).map(is_repeat).collect())
+        Ok(names.iter().zip(keys).map(key_use).collect())
     }
 
     /// Rebuilds the index of the keys if it lacks entries. Like [`Self::incomplete_indexes`], compares 500 rows at a time, and

@@ -23,7 +23,7 @@ use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, IdSource, MessageReplicas, MessageStore, ProposeError, ReadError, Replicator,
+    DeadLetterOutcome, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError, ReadError, Replicator,
     RetentionCutoff, RetryScope, Scheduled, StoreError, Submitted, SweepReport,
 };
 use hub_core::reloadable::Reloadable;
@@ -177,7 +177,7 @@ impl MessageStore for Store {
         &self,
         keys: &[IdempotencyKey],
         deadline: Instant,
-    ) -> Result<Vec<bool>, StoreError> {
+    ) -> Result<Vec<KeyUse>, StoreError> {
         let ports = &self.inner.ports;
         ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
         let since = ports.clock.now().minus(KEY_LIFETIME.saturating_sub(KEY_EXPIRY_MARGIN));

@@ -15,7 +15,7 @@ use hub_core::message::{
 };
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock as _, Consistency,
-    DeadLetterOutcome, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
+    DeadLetterOutcome, KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -110,7 +110,7 @@ impl MessageStore for FakeStore {
         panic!("nothing new is sent")
     }
 
-    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<KeyUse>, StoreError> {
         panic!("nothing new is sent")
     }
 

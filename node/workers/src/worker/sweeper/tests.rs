@@ -11,8 +11,8 @@ use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, Leadership,
-    RetentionCutoff, RetryScope, Scheduled,
+    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, KeyUse,
+    Leadership, RetentionCutoff, RetryScope, Scheduled,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -65,7 +65,7 @@ impl MessageStore for FakeStore {
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         never()
     }
-    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<KeyUse>, StoreError> {
         never()
     }
     async fn get(&self, _: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {

@@ -240,6 +240,7 @@ pub(crate) fn service(name: &str, urls: &[&str]) -> Service {
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        label: None,
         paused: false,
         pause: None,
         secrets: Vec::new(),

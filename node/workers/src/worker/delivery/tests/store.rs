@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome,
+    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, KeyUse,
     MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
 
@@ -32,7 +32,7 @@ impl MessageStore for Store {
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         never()
     }
-    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<bool>, StoreError> {
+    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<KeyUse>, StoreError> {
         never()
     }
     async fn get(&self, _: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {

@@ -1,0 +1,115 @@
+//! Predicts whether the store and the transactions would take admitted messages. It only reads.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use hub_core::id::ServiceName;
+use hub_core::message::{Fingerprint, IdempotencyKey, NewMessage};
+use hub_core::port::{AcceptRefusal, Backlog, Consistency, KeyUse};
+use hub_core::transaction::{Status, TransactionId};
+
+use super::Admission;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+use crate::v1::transaction_lookup::{self, not_active};
+
+const BACKLOG_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The state that the messages of one request would meet, with the effects of those that were checked so far.
+pub(crate) struct DryRun<'a> {
+    admission: &'a Admission<'a>,
+    /// What the store knows of each key with each body.
+    stored_keys: HashMap<(&'a str, Fingerprint), KeyUse>,
+    /// The keys of the new messages so far.
+    new_keys: HashMap<&'a str, Fingerprint>,
+    backlogs: HashMap<&'a ServiceName, Backlog>,
+    head_wait_times: HashMap<ServiceName, Duration>,
+    active_transactions: BTreeSet<TransactionId>,
+}
+
+impl<'a> DryRun<'a> {
+    /// Reads what all of these messages need.
+    pub(crate) async fn begin(
+        admission: &'a Admission<'a>,
+        messages: &[&'a NewMessage],
+    ) -> Result<Self, Problem> {
+        let hub = admission.hub;
+        let keys = || messages.iter().filter_map(|message| message.idempotency.as_ref());
+        let uses = admission.find_repeats(&keys().cloned().collect::<Vec<_>>()).await?;
+        let wait_times =
+            hub.store_call(admission.deadline, hub.store.head_wait_times()).await.map_err(read_problem)?;
+        Ok(Self {
+            admission,
+            stored_keys: keys().map(|key| (key.key.as_str(), key.fingerprint)).zip(uses).collect(),
+            new_keys: HashMap::new(),
+            backlogs: HashMap::new(),
+            head_wait_times: wait_times.into_iter().collect(),
+            active_transactions: BTreeSet::new(),
+        })
+    }
+
+    /// Fails with the problem that a send of the next message would get.
+    pub(crate) async fn check(&mut self, message: &'a NewMessage) -> Result<(), Problem> {
+        let key = message.idempotency.as_ref();
+        match key.map_or(KeyUse::Unused, |key| self.key_use(key)) {
+            KeyUse::SameBody => return Ok(()),
+            KeyUse::OtherBody => return Err(AcceptRefusal::KeyReused.into()),
+            KeyUse::Unused => {}
+        }
+        self.check_backlog(message).await?;
+        if let Some(id) = message.transaction() {
+            self.check_transaction(id).await?;
+        }
+        self.new_keys.extend(key.map(|key| (key.key.as_str(), key.fingerprint)));
+        Ok(())
+    }
+
+    fn key_use(&self, key: &'a IdempotencyKey) -> KeyUse {
+        match self.new_keys.get(key.key.as_str()) {
+            Some(first) => KeyUse::of(key, Some(&first.0)),
+            None => {
+                self.stored_keys.get(&(key.key.as_str(), key.fingerprint)).copied().unwrap_or(KeyUse::Unused)
+            }
+        }
+    }
+
+    /// Applies the limits without the headroom of a light sender: only the node that writes knows who is one.
+    async fn check_backlog(&mut self, message: &'a NewMessage) -> Result<(), Problem> {
+        let Admission { hub, deadline, .. } = *self.admission;
+        let target = &message.target;
+        let backlog = match self.backlogs.entry(target) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                entry.insert(hub.store_call(deadline, hub.store.backlog(target)).await.map_err(read_problem)?)
+            }
+        };
+        let age = self.head_wait_times.get(target).copied();
+        let limits = hub.options.get().backlog;
+        if let Some(bound) = limits.exceeded_bound(backlog.depth, backlog.bytes, message.bytes(), age) {
+            let target = target.clone();
+            return Err(AcceptRefusal::BacklogFull { target, bound, retry_after: BACKLOG_RETRY_AFTER }.into());
+        }
+        if message.hold.is_none() {
+            backlog.depth += 1;
+            backlog.bytes += message.bytes();
+        }
+        Ok(())
+    }
+
+    async fn check_transaction(&mut self, id: TransactionId) -> Result<(), Problem> {
+        if self.active_transactions.contains(&id) {
+            return Ok(());
+        }
+        let Admission { hub, deadline, .. } = *self.admission;
+        let status = transaction_lookup::find(hub, id, Consistency::Linearizable, deadline)
+            .await?
+            .transaction
+            .status();
+        if status != Status::Active {
+            return Err(not_active(status));
+        }
+        self.active_transactions.insert(id);
+        Ok(())
+    }
+}
