@@ -73,16 +73,30 @@ pub(crate) fn read_file(typed: &Path) -> Result<Vec<u8>, Failure> {
 
 /// An argument's text: itself, the file after `@`, or standard input for `-`.
 pub(crate) fn text_or_file(argument: &str) -> Result<String, Failure> {
-    let (name, bytes) = if argument == "-" {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).map_err(Failure::failed)?;
-        ("standard input", bytes)
-    } else if let Some(path) = argument.strip_prefix('@') {
-        (path, read_file(Path::new(path))?)
-    } else {
-        return Ok(argument.to_owned());
-    };
-    let text = parse::text(&bytes).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
+    match argument.strip_prefix('@') {
+        Some(path) => read_text(Path::new(path)),
+        None if argument == "-" => file_or_stdin(argument),
+        None => Ok(argument.to_owned()),
+    }
+}
+
+/// The text of a file, or of standard input for `-`.
+pub(crate) fn file_or_stdin(file: &str) -> Result<String, Failure> {
+    if file != "-" {
+        return read_text(Path::new(file));
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes).map_err(Failure::failed)?;
+    decode("standard input", &bytes)
+}
+
+/// The text of a file.
+pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
+    decode(path.display(), &read_file(path)?)
+}
+
+fn decode(name: impl std::fmt::Display, bytes: &[u8]) -> Result<String, Failure> {
+    let text = parse::text(bytes).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
     Ok(text.into_owned())
 }
 

@@ -26,6 +26,7 @@ mod doctor;
 mod exit;
 mod explain;
 mod health;
+mod manifest;
 mod messages;
 mod migrate;
 mod output;
@@ -82,6 +83,10 @@ enum Command {
     Services(services::Args),
     /// Create topics, and subscribe services to them.
     Topics(topics::Args),
+    /// Make services, topics and subscriptions match a YAML file.
+    Apply(manifest::apply::Args),
+    /// Print services, topics and subscriptions as a file for `apply`.
+    Export(manifest::export::Args),
     /// Show and control circuit breakers.
     Breakers(breakers::Args),
     /// Begin, end and show distributed transactions.
@@ -167,6 +172,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::DeadLetters(args) => block_on(dead_letters::run(args)),
         Command::Services(args) => block_on(services::run(args)),
         Command::Topics(args) => block_on(topics::run(args)),
+        Command::Apply(args) => block_on(manifest::apply::run(args)),
+        Command::Export(args) => block_on(manifest::export::run(args)),
         Command::Breakers(args) => block_on(breakers::run(args)),
         Command::Transactions(args) => block_on(transactions::run(args)),
         Command::Participant(args) => block_on(participant::run(args)),

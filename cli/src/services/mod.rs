@@ -167,6 +167,7 @@ const ITEM: &[Column] = &[
     ("health check", "/health_check"),
     ("message types", "/message_types"),
     ("tags", "/tags"),
+    ("label", "/label"),
     ("metadata", "/metadata"),
     ("revision", "/revision"),
     ("created", "/created_at"),
@@ -234,7 +235,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Routes(_) => show_with_list(output, &response.body, ROUTE, "/instances", ROUTES),
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
         Command::Backlog(_) => output.item(&response.body, BACKLOG),
-        Command::Secret(_) => secret::show(output, &response.body),
+        Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
             Ok(())
@@ -308,7 +309,7 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         }
         Command::Routes(service) => Call::get(service_path(&service.name, "/routes")),
         Command::Backlog(service) => Call::get(service_path(&service.name, "/backlog")),
-        Command::Secret(secret) => secret.call(),
+        Command::Secret(secret) => secret.call()?,
     })
 }
 

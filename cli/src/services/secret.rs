@@ -1,12 +1,12 @@
 //! `services secret`: the secret that signs deliveries.
 
-use bytes::Bytes;
 use clap::Subcommand;
-use message_hub_client::Call;
+use message_hub_client::{Answer, Call};
+use serde_json::{Map, Value, json};
 
 use super::{Name, service_path};
 use crate::output::{self, Column};
-use crate::{Failure, Output};
+use crate::{Failure, Output, arg_parsers};
 
 /// Change the secret that signs deliveries to a service.
 #[derive(Debug, clap::Args)]
@@ -18,21 +18,35 @@ pub(super) struct Secret {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Make a new secret and show it once. Deliveries are also signed with the old one for another 24 hours.
-    Rotate(Name),
+    Rotate {
+        #[command(flatten)]
+        service: Name,
+        /// Take the secret from this file instead: base64 of 24 to 64 bytes; - reads standard input.
+        #[arg(long, value_name = "FILE|-")]
+        secret_file: Option<String>,
+    },
 }
 
 const ITEM: &[Column] =
     &[("secret", "/secret"), ("old one valid until", "/previous_valid_until"), ("revision", "/revision")];
 
 impl Secret {
-    pub(super) fn call(&self) -> Call {
-        let Command::Rotate(service) = &self.command;
-        Call::post(service_path(&service.name, "/secret/rotate"))
+    pub(super) fn call(&self) -> Result<Call, Failure> {
+        let Command::Rotate { service, secret_file } = &self.command;
+        let call = Call::post(service_path(&service.name, "/secret/rotate"));
+        let Some(file) = secret_file else { return Ok(call) };
+        Ok(call.json(json!({ "signing_secret": arg_parsers::file_or_stdin(file)? }).to_string()))
     }
-}
 
-pub(super) fn show(output: Output, body: &Bytes) -> Result<(), Failure> {
-    output.item(body, ITEM)?;
-    output::note("the secret is shown only now: give it to the service before the old one expires");
-    Ok(())
+    /// Prints the secret only if the hub has made it.
+    pub(super) fn show(&self, output: Output, response: &Answer) -> Result<(), Failure> {
+        if let Command::Rotate { secret_file: Some(_), .. } = self.command {
+            let mut fields: Map<String, Value> = response.json()?;
+            fields.remove("secret");
+            return output.item(&Value::from(fields).to_string().into(), ITEM);
+        }
+        output.item(&response.body, ITEM)?;
+        output::note("the secret is shown only now: give it to the service before the old one expires");
+        Ok(())
+    }
 }

@@ -14,20 +14,20 @@ use tokio::process::{Child, Command};
 use crate::support::{Http, Receiver, TestNode, single_node, until};
 
 /// A user with their own home folder.
-struct User<'a> {
-    home: &'a Path,
-    url: &'a str,
+pub(crate) struct User<'a> {
+    pub(crate) home: &'a Path,
+    pub(crate) url: &'a str,
 }
 
 impl User<'_> {
-    fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
         command.args(words.split(' ')).env_clear().env("HOME", self.home).current_dir(self.home);
         command
     }
 
     /// Runs a command that prints JSON; its exit code and what it printed.
-    async fn run(&self, words: &str) -> anyhow::Result<(Option<i32>, Value)> {
+    pub(crate) async fn run(&self, words: &str) -> anyhow::Result<(Option<i32>, Value)> {
         let mut command = self.command(words);
         let output = command.args(["--output", "json"]).env("MESSAGE_HUB_URL", self.url).output().await?;
         let stderr = || String::from_utf8_lossy(&output.stderr).into_owned();
@@ -36,7 +36,7 @@ impl User<'_> {
     }
 
     /// Runs a command that must succeed; what it printed.
-    async fn succeed(&self, words: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn succeed(&self, words: &str) -> anyhow::Result<Value> {
         let (exit, printed) = self.run(words).await?;
         ensure!(exit == Some(0), "{words}: {exit:?}: {printed}");
         Ok(printed)

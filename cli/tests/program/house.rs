@@ -7,7 +7,7 @@ use hub_node::config::KEYS;
 
 /// The folders with Rust code.
 const FOLDERS: &[&str] =
-    &["api", "chaos-tests", "cli", "clients", "core", "node", "raft", "storage", "support"];
+    &["api", "chaos-tests", "cli", "clients/rust", "core", "node", "raft", "storage", "support"];
 
 /// What says that work was left undone. Put together here so that this file does not trip over itself.
 const UNDONE: &[&str] =

@@ -6,6 +6,7 @@ mod client;
 mod cluster;
 mod download;
 mod error;
+mod messages;
 mod options;
 mod problem;
 pub mod source;
@@ -28,7 +29,8 @@ pub use hub_types::message::{
 pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::resend::ResendKind;
 pub use hub_types::time::Timestamp;
-pub use hub_types::topic::{SubscriptionInput, SubscriptionView, TopicPage, TopicView};
+pub use hub_types::topic::{SubscriptionInput, SubscriptionView, TopicInput, TopicPage, TopicView};
+pub use messages::{MessageError, Messages};
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};
 pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};

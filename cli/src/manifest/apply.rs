@@ -1,0 +1,175 @@
+//! `apply`: has the hub check a manifest, shows the difference, and makes the changes.
+
+use std::path::Path;
+
+use hub_core::id::ServiceName;
+use hub_devtools::pluralize;
+use message_hub_client::{Call, Client, Error};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::file::{Manifest, ServiceEntry};
+use super::plan::{self, ChangeAction, DesiredService, PlannedChange, ResourceKind};
+use super::registry::{RegisteredService, Registry};
+use super::secrets;
+use crate::args::ClientArgs;
+use crate::{Exit, Failure, Output, arg_parsers, output};
+
+const REGISTER: &str = "/api/v1/services/register";
+
+/// Make services, topics and subscriptions match a YAML file.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "To start a file from what is registered: message-hub export > hub.yaml")]
+pub(crate) struct Args {
+    /// The manifest; - reads standard input.
+    #[arg(long, short = 'f', value_name = "FILE|-")]
+    file: String,
+    /// Check the file and show the difference, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Also remove what carries the file's label, but is not in the file.
+    #[arg(long)]
+    prune: bool,
+    /// Prune without a question.
+    #[arg(long, short = 'y')]
+    yes: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Failure> {
+    let invalid = |error: String| Failure::Usage(format!("{}: {error}", args.file));
+    let mut manifest = Manifest::parse(&arg_parsers::file_or_stdin(&args.file)?).map_err(invalid)?;
+    let folder = Path::new(&args.file).parent().unwrap_or_else(|| Path::new(""));
+    for (name, service) in &mut manifest.services {
+        secrets::resolve(&mut service.settings, folder)
+            .map_err(|error| invalid(format!("services.{name}.{error}")))?;
+    }
+
+    let client = args.client.client()?;
+    let registry = Registry::read(&client).await?;
+    let mut services = Vec::new();
+    for (name, entry) in &manifest.services {
+        let desired = preview(&client, name, entry, manifest.label.as_deref(), &registry).await;
+        services.push(desired.inspect_err(|_| output::note(&format!("{}: services.{name}:", args.file)))?);
+    }
+    let mut changes = plan::upserts(&manifest, services, &registry).map_err(invalid)?;
+    if args.prune {
+        changes.extend(plan::deletions(&manifest, &registry).map_err(invalid)?);
+    }
+
+    show(args.client.output(), &changes)?;
+    let deletions: Vec<_> = changes.iter().filter(|change| change.action == ChangeAction::Delete).collect();
+    for change in deletions.iter().filter(|change| change.kind != ResourceKind::Subscription) {
+        require_empty_backlog(&client, change).await?;
+    }
+    if changes.is_empty() {
+        output::note("no changes: the hub matches the file");
+    } else if args.dry_run {
+        output::note(&format!("dry run: {} not applied", pluralize(changes.len(), "change")));
+    } else {
+        if !deletions.is_empty() && !args.yes {
+            confirm_pruning()?;
+        }
+        execute(&client, &changes).await?;
+    }
+    Ok(())
+}
+
+/// Asks the hub what it would make of a service, which also checks its settings and its secret.
+async fn preview(
+    client: &Client,
+    name: &ServiceName,
+    entry: &ServiceEntry,
+    label: Option<&str>,
+    registry: &Registry,
+) -> Result<DesiredService, Error> {
+    #[derive(Deserialize)]
+    struct RegistrationResult {
+        service: RegisteredService,
+    }
+    let mut fields = entry.settings.clone();
+    fields.insert("name".to_owned(), json!(name));
+    fields.extend(label.map(|label| ("label".to_owned(), label.into())));
+    // A registration without any setting would keep those that were removed from the file.
+    fields.entry("tags").or_insert_with(|| json!([]));
+    let body = Value::from(fields).to_string();
+
+    let response = client.send(Call::post(format!("{REGISTER}?dry_run=true")).json(body.clone())).await?;
+    let mut service = response.json::<RegistrationResult>()?.service;
+    if let Some(ids) = entry.instance_ids() {
+        service.instances.retain(|instance| ids.contains(&instance.id));
+    } else if let Some(old) = registry.services.get(name).filter(|_| service.has("/delivery/mode", "push")) {
+        // Instances that came or went since the registry was read are no change of this file.
+        service.instances.clone_from(&old.instances);
+    }
+    Ok(DesiredService { registration: Call::post(REGISTER).json(body), service })
+}
+
+fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
+    if !output.is_table() {
+        return output.rows(&[], &[], &json!(changes));
+    }
+    changes.iter().try_for_each(|change| output::print(output::printable(&change.to_string()).as_bytes()))
+}
+
+async fn require_empty_backlog(client: &Client, change: &PlannedChange) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct BacklogDepth {
+        depth: usize,
+    }
+    let PlannedChange { kind, name, .. } = change;
+    let BacklogDepth { depth } =
+        client.send(Call::get(format!("/api/v1/services/{name}/backlog"))).await?.json()?;
+    if depth == 0 {
+        return Ok(());
+    }
+    output::note(&format!(
+        "error: the {kind} {name} cannot be pruned: it has {}. Nothing was changed\n\
+         cure: wait for their delivery, or cancel them; to see them: message-hub messages list --target {name}",
+        pluralize(depth, "open message")
+    ));
+    Err(Failure::Reported(Exit::Refused))
+}
+
+fn confirm_pruning() -> Result<(), Failure> {
+    if !output::can_prompt() {
+        return Err(Failure::Usage(
+            "without a terminal, --prune needs --yes. Nothing was changed".to_owned(),
+        ));
+    }
+    if output::confirm("Apply these changes, and remove what is marked with -?")? {
+        return Ok(());
+    }
+    output::note("nothing was changed");
+    Err(Failure::Reported(Exit::Refused))
+}
+
+async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failure> {
+    let calls = changes.iter().flat_map(|change| change.calls.iter().map(move |call| (change, call)));
+    for (done, (PlannedChange { kind, name, .. }, call)) in calls.enumerate() {
+        // With a reason, the audit log records registrations, too.
+        match client.send(call.clone().reason(Some("message-hub apply".to_owned()))).await {
+            Ok(response) if has_generated_secret(&response.json()?) => output::note(&format!(
+                "{name} has no signing_secret in the file; to get one: message-hub services secret rotate {name}"
+            )),
+            Ok(_) => {}
+            Err(error) if done == 0 => return Err(error.into()),
+            Err(error) => {
+                output::print_failure(&error.into());
+                output::note(&format!(
+                    "stopped at the {kind} {name}. The changes before it are applied; run the command again for the rest"
+                ));
+                return Err(Failure::Reported(Exit::Partial));
+            }
+        }
+    }
+    output::note(&format!("applied {}", pluralize(changes.len(), "change")));
+    Ok(())
+}
+
+/// Whether the hub has made a secret that the service needs to verify deliveries.
+fn has_generated_secret(response: &Value) -> bool {
+    response.get("secret").is_some()
+        && response.pointer("/service/delivery/mode").is_some_and(|mode| mode == "push")
+}

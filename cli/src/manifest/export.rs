@@ -1,0 +1,56 @@
+//! `export`: writes the registry as a manifest.
+
+use serde_json::json;
+
+use super::file::{Manifest, ServiceEntry};
+use super::registry::Registry;
+use super::secrets;
+use crate::args::ClientArgs;
+use crate::{Failure, output};
+
+/// Print services, topics and subscriptions as a file for `apply`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "The file has no signing secrets, and (hidden) in place of the values of headers.")]
+pub(crate) struct Args {
+    /// Only what carries this label.
+    #[arg(long)]
+    label: Option<String>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Failure> {
+    let manifest = to_manifest(&Registry::read(&args.client.client()?).await?, args.label);
+    if let Some(label) = manifest.label.as_ref().filter(|_| manifest.is_empty()) {
+        return Err(Failure::Usage(format!(
+            "nothing carries the label {label}; without --label, everything is exported"
+        )));
+    }
+    let output = args.client.output();
+    if !output.is_table() {
+        return output.rows(&[], &[], &json!(manifest));
+    }
+    output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
+}
+
+pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifest {
+    let is_selected = |own: &Option<String>| label.is_none() || *own == label;
+    let topics = registry.topics.iter().filter(|(_, topic)| is_selected(&topic.label));
+    let mut manifest =
+        Manifest { topics: topics.map(|(name, _)| name.clone()).collect(), ..Manifest::default() };
+    for (name, service) in registry.services.iter().filter(|(_, service)| is_selected(&service.label)) {
+        let mut settings = service.settings();
+        secrets::hide(&mut settings);
+        // Instances that send heartbeats register themselves.
+        if !service.instances.is_empty() && !service.has("/health_check/kind", "ttl") {
+            settings.insert("instances".to_owned(), json!(service.instances));
+        }
+        manifest.services.insert(name.clone(), ServiceEntry { settings, ..ServiceEntry::default() });
+    }
+    for (topic, subscription) in registry.subscriptions().filter(|(_, one)| is_selected(&one.label)) {
+        if let Some(entry) = manifest.services.get_mut(&subscription.service) {
+            entry.subscriptions.insert(topic.clone(), subscription.filters.clone());
+        }
+    }
+    Manifest { label, ..manifest }
+}

@@ -1,0 +1,13 @@
+//! Manifests: services, topics and subscriptions in a YAML file. `apply` reads one, and `export` writes one.
+
+pub(super) mod apply;
+pub(super) mod export;
+mod file;
+mod plan;
+mod registry;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+/// The fields of a JSON object.
+type Fields = serde_json::Map<String, serde_json::Value>;

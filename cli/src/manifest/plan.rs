@@ -1,0 +1,264 @@
+//! The changes that make a registry match a manifest, in the order in which they can be made. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use hub_core::id::ServiceName;
+use message_hub_client::{Call, TopicInput};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::file::{Manifest, SubscriptionFilters};
+use super::registry::{RegisteredService, Registry};
+use super::{Fields, secrets};
+
+/// A service of the manifest that the hub has checked.
+pub(super) struct DesiredService {
+    pub(super) registration: Call,
+    /// The service as it should be.
+    pub(super) service: RegisteredService,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ChangeAction {
+    Create,
+    Update,
+    Delete,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ResourceKind {
+    Topic,
+    Service,
+    Subscription,
+}
+
+#[derive(Serialize)]
+pub(super) struct PlannedChange {
+    pub(super) action: ChangeAction,
+    pub(super) kind: ResourceKind,
+    /// `TOPIC/SERVICE` for a subscription.
+    pub(super) name: String,
+    fields: Vec<FieldChange>,
+    #[serde(skip)]
+    pub(super) calls: Vec<Call>,
+}
+
+/// `None` is the default.
+#[derive(Serialize)]
+struct FieldChange {
+    field: String,
+    from: Option<Value>,
+    to: Option<Value>,
+}
+
+/// What to create and to update.
+pub(super) fn upserts(
+    manifest: &Manifest,
+    services: Vec<DesiredService>,
+    registry: &Registry,
+) -> Result<Vec<PlannedChange>, String> {
+    let mut changes = Vec::new();
+    for name in &manifest.topics {
+        if registry.services.contains_key(name) {
+            return Err(format!("topics: {name} is the name of a registered service"));
+        }
+        let old = registry.topics.get(name);
+        let new = TopicInput { label: manifest.label.clone().or_else(|| old?.label.clone()) };
+        let old = old.map(|old| json!(TopicInput { label: old.label.clone() }));
+        let call = Call::put(format!("/api/v1/topics/{name}")).json(json!(new).to_string());
+        changes.extend(upsert(ResourceKind::Topic, name, old.as_ref(), &json!(new), vec![call]));
+    }
+    changes.extend(services.into_iter().filter_map(|desired| upsert_service(desired, registry)));
+    for (service, entry) in &manifest.services {
+        for (topic, filters) in &entry.subscriptions {
+            let registered = registry.topics.get(topic);
+            if registered.is_none() && !manifest.topics.contains(topic) {
+                return Err(format!(
+                    "services.{service}.subscriptions: no topic is named {topic}: add it to `topics`"
+                ));
+            }
+            let old =
+                registered.and_then(|topic| topic.subscriptions.iter().find(|one| one.service == *service));
+            let new = subscription_body(filters, manifest.label.clone().or_else(|| old?.label.clone()));
+            let old = old.map(|old| subscription_body(&old.filters, old.label.clone()));
+            let call = Call::put(subscription_path(topic, service)).json(new.to_string());
+            changes.extend(upsert(
+                ResourceKind::Subscription,
+                format!("{topic}/{service}"),
+                old.as_ref(),
+                &new,
+                vec![call],
+            ));
+        }
+    }
+    Ok(changes)
+}
+
+/// What carries the label of the manifest, but is not in it.
+pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedChange>, String> {
+    if manifest.label.is_none() {
+        return Err("--prune needs a `label` in the file: it removes only what carries that label".to_owned());
+    }
+    let deletion = |kind, name: String, call| PlannedChange {
+        action: ChangeAction::Delete,
+        kind,
+        name,
+        fields: Vec::new(),
+        calls: vec![call],
+    };
+    let mut services: BTreeMap<_, _> = registry.services.iter().collect();
+    services
+        .retain(|name, service| service.label == manifest.label && !manifest.services.contains_key(*name));
+    let mut topics: BTreeMap<_, _> = registry.topics.iter().collect();
+    topics.retain(|name, topic| topic.label == manifest.label && !manifest.topics.contains(*name));
+
+    let declared = manifest
+        .services
+        .iter()
+        .flat_map(|(service, entry)| entry.subscriptions.keys().map(move |topic| (topic, service)));
+    let mut remaining: BTreeSet<_> = declared.collect();
+    let mut changes = Vec::new();
+    for (topic, subscription) in registry.subscriptions() {
+        let service = &subscription.service;
+        // A service takes all its subscriptions with it.
+        let is_managed = subscription.label == manifest.label || services.contains_key(service);
+        if is_managed && !remaining.contains(&(topic, service)) {
+            let call = Call::delete(subscription_path(topic, service));
+            changes.push(deletion(ResourceKind::Subscription, format!("{topic}/{service}"), call));
+        } else {
+            remaining.insert((topic, service));
+        }
+    }
+    if let Some((topic, service)) = remaining.iter().find(|(topic, _)| topics.contains_key(topic)) {
+        return Err(format!("the topic {topic} cannot be pruned while {service} subscribes to it"));
+    }
+    for (name, service) in services {
+        // The hub refuses this if messages have arrived since, or if another manifest has taken the service.
+        let call = Call::delete(format!("/api/v1/services/{name}?drain=true"))
+            .if_match(Some(service.revision))
+            .long();
+        changes.push(deletion(ResourceKind::Service, name.to_string(), call));
+    }
+    for name in topics.keys() {
+        changes.push(deletion(
+            ResourceKind::Topic,
+            name.to_string(),
+            Call::delete(format!("/api/v1/topics/{name}")),
+        ));
+    }
+    Ok(changes)
+}
+
+fn upsert_service(desired: DesiredService, registry: &Registry) -> Option<PlannedChange> {
+    let DesiredService { registration, service: new } = desired;
+    let name = &new.name;
+    let old = registry.services.get(name);
+    let mut calls = vec![registration];
+    // A registration only adds instances, unless it changes the mode.
+    if let Some(old) = old.filter(|_| new.has("/delivery/mode", "push")) {
+        let removed = old.instances.iter().filter(|old| new.instances.iter().all(|new| new.id != old.id));
+        calls.extend(
+            removed
+                .map(|instance| Call::delete(format!("/api/v1/services/{name}/instances/{}", instance.id))),
+        );
+    }
+    upsert(ResourceKind::Service, name, old.map(comparable).as_ref(), &comparable(&new), calls)
+}
+
+fn comparable(service: &RegisteredService) -> Value {
+    let mut fields = service.settings();
+    fields.insert("label".to_owned(), json!(service.label));
+    for instance in &service.instances {
+        let text = format!("{} (weight {})", instance.url, instance.weight);
+        fields.insert(format!("instances.{}", instance.id), text.into());
+    }
+    fields.into()
+}
+
+fn subscription_path(topic: &ServiceName, service: &ServiceName) -> String {
+    format!("/api/v1/topics/{topic}/subscriptions/{service}")
+}
+
+fn subscription_body(filters: &SubscriptionFilters, label: Option<String>) -> Value {
+    let mut body = json!(filters);
+    body["label"] = json!(label);
+    body
+}
+
+/// `None` if nothing differs.
+fn upsert(
+    kind: ResourceKind,
+    name: impl ToString,
+    old: Option<&Value>,
+    new: &Value,
+    calls: Vec<Call>,
+) -> Option<PlannedChange> {
+    let before = old.map(flatten).unwrap_or_default();
+    let after = flatten(new);
+    let names: BTreeSet<_> = before.keys().chain(after.keys()).collect();
+    let fields: Vec<_> = names
+        .into_iter()
+        .filter(|field| before.get(*field) != after.get(*field))
+        .map(|field| {
+            let shown = |fields: &Fields| fields.get(field).map(|value| secrets::shown(field, value));
+            FieldChange { field: field.clone(), from: shown(&before), to: shown(&after) }
+        })
+        .collect();
+    let action = if old.is_some() { ChangeAction::Update } else { ChangeAction::Create };
+    (old.is_none() || !fields.is_empty()).then(|| PlannedChange {
+        action,
+        kind,
+        name: name.to_string(),
+        fields,
+        calls,
+    })
+}
+
+/// The values of nested objects, under names such as `retry.cap_ms`.
+fn flatten(object: &Value) -> Fields {
+    let mut flat = Fields::new();
+    for (name, value) in object.as_object().into_iter().flatten() {
+        match value {
+            Value::Null => {}
+            Value::Object(fields) if !fields.is_empty() => {
+                flat.extend(
+                    flatten(value).into_iter().map(|(inner, value)| (format!("{name}.{inner}"), value)),
+                );
+            }
+            _ => drop(flat.insert(name.clone(), value.clone())),
+        }
+    }
+    flat
+}
+
+impl fmt::Display for ResourceKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Topic => "topic",
+            Self::Service => "service",
+            Self::Subscription => "subscription",
+        })
+    }
+}
+
+impl fmt::Display for PlannedChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = match self.action {
+            ChangeAction::Create => '+',
+            ChangeAction::Update => '~',
+            ChangeAction::Delete => '-',
+        };
+        write!(f, "{sign} {} {}", self.kind, self.name)?;
+        for FieldChange { field, from, to } in &self.fields {
+            for (sign, value) in [('-', from), ('+', to)] {
+                if let Some(value) = value {
+                    write!(f, "\n    {sign} {field}: {value}")?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

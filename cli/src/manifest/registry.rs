@@ -1,0 +1,134 @@
+//! What a cluster has registered, as far as a manifest can describe it.
+
+use std::collections::BTreeMap;
+
+use hub_core::delivery::RetryPolicy;
+use hub_core::id::ServiceName;
+use hub_core::registry::{DeliverySettings, HealthCheck, Service};
+use message_hub_client::{Call, Client, Error, push_query};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Fields;
+use super::file::SubscriptionFilters;
+
+#[derive(Debug, Default)]
+pub(super) struct Registry {
+    pub(super) services: BTreeMap<ServiceName, RegisteredService>,
+    pub(super) topics: BTreeMap<ServiceName, RegisteredTopic>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct RegisteredService {
+    pub(super) name: ServiceName,
+    pub(super) label: Option<String>,
+    pub(super) revision: u64,
+    pub(super) instances: Vec<RegisteredInstance>,
+    /// Its settings and its state.
+    #[serde(flatten)]
+    fields: Value,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct RegisteredInstance {
+    pub(super) id: String,
+    pub(super) url: String,
+    pub(super) weight: u16,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct RegisteredTopic {
+    name: ServiceName,
+    pub(super) label: Option<String>,
+    pub(super) subscriptions: Vec<RegisteredSubscription>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct RegisteredSubscription {
+    pub(super) service: ServiceName,
+    pub(super) label: Option<String>,
+    #[serde(flatten)]
+    pub(super) filters: SubscriptionFilters,
+}
+
+impl Registry {
+    pub(super) async fn read(client: &Client) -> Result<Self, Error> {
+        Ok(Self::new(read_all(client, "/api/v1/services").await?, read_all(client, "/api/v1/topics").await?))
+    }
+
+    pub(super) fn new(services: Vec<RegisteredService>, topics: Vec<RegisteredTopic>) -> Self {
+        let services = services.into_iter().filter(|service| !service.has("/delivery/mode", "topic"));
+        Self {
+            services: services.map(|service| (service.name.clone(), service)).collect(),
+            topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+        }
+    }
+
+    /// Each subscription with its topic.
+    pub(super) fn subscriptions(&self) -> impl Iterator<Item = (&ServiceName, &RegisteredSubscription)> {
+        self.topics.iter().flat_map(|(name, topic)| topic.subscriptions.iter().map(move |one| (name, one)))
+    }
+}
+
+impl RegisteredService {
+    /// Whether the setting at this JSON pointer has this value.
+    pub(super) fn has(&self, pointer: &str, value: &str) -> bool {
+        self.fields.pointer(pointer).is_some_and(|found| found == value)
+    }
+
+    /// The settings that differ from their defaults, as a registration takes them.
+    pub(super) fn settings(&self) -> Fields {
+        let mut delivery = json!(DeliverySettings::default());
+        delivery["headers"] = json!({});
+        let mut health_check = json!(HealthCheck::default());
+        health_check["kind"] = "none".into();
+        let defaults = [
+            ("delivery", delivery),
+            ("health_check", health_check),
+            ("retry", json!(RetryPolicy::default())),
+            ("transactions", json!({ "path": Service::TRANSACTIONS_PATH })),
+            ("message_types", json!([])),
+            ("tags", json!([])),
+            ("breaker", Value::Null),
+            ("metadata", Value::Null),
+            ("version", Value::Null),
+        ];
+        let differing = defaults.into_iter().filter_map(|(name, default)| {
+            Some((name.to_owned(), without_defaults(self.fields.get(name)?, &default)?))
+        });
+        let mut settings: Fields = differing.collect();
+        // Without a kind, the hub takes the other fields as those of an `http` check.
+        if let Some(Value::Object(check)) = settings.get_mut("health_check") {
+            check.entry("kind").or_insert_with(|| "none".into());
+        }
+        settings
+    }
+}
+
+fn without_defaults(value: &Value, default: &Value) -> Option<Value> {
+    let (Value::Object(fields), Value::Object(defaults)) = (value, default) else {
+        return (value != default).then(|| value.clone());
+    };
+    let mut fields = fields.clone();
+    fields.retain(|name, value| defaults.get(name) != Some(value));
+    (!fields.is_empty()).then(|| fields.into())
+}
+
+async fn read_all<T: DeserializeOwned>(client: &Client, list: &str) -> Result<Vec<T>, Error> {
+    #[derive(Deserialize)]
+    struct ListPage<T> {
+        items: Vec<T>,
+        next_cursor: Option<String>,
+    }
+    let first = format!("{list}?limit=1000");
+    let mut path = first.clone();
+    let mut items = Vec::new();
+    loop {
+        let page: ListPage<T> = client.send(Call::get(path)).await?.json()?;
+        items.extend(page.items);
+        let Some(cursor) = page.next_cursor else { return Ok(items) };
+        path = first.clone();
+        push_query(&mut path, "cursor", &cursor);
+    }
+}

@@ -1,0 +1,60 @@
+//! The Rust client's typed calls against a node.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use message_hub_client::{
+    AckInput, Call, CheckInput, ExtendInput, MessageError, MessageInput, NackInput, Options, ReceiveInput,
+};
+use serde_json::json;
+use serde_json::value::to_raw_value;
+
+use crate::support::{Http, TestNode};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn typed_calls_send_hold_consume_and_reply() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = TestNode::start(folder.path(), &[]).await?;
+    node.ready(&Http::new()).await?;
+    let timeout = Duration::from_secs(30);
+    let client =
+        Options { urls: vec![node.url.parse()?], token: None, timeout, authorities: None }.build()?;
+    client
+        .send(
+            Call::post("/api/v1/services/register")
+                .json(r#"{"name": "rules", "delivery": {"mode": "pull"}}"#),
+        )
+        .await?;
+    let messages = client.messages();
+    let message = MessageInput {
+        sender_service: Some("shop".into()),
+        target_service: Some("rules".into()),
+        message_type: Some("double".into()),
+        content: Some("21".into()),
+        ..MessageInput::default()
+    };
+    let malformed = MessageInput { content: Some("{".into()), ..message.clone() };
+    assert!(matches!(messages.send(&malformed).await, Err(MessageError::NotJson(_))));
+
+    let request = MessageInput { idempotency_key: Some("k".into()), ..message.clone() };
+    let id = messages.request(&request, 0).await?.id;
+    let wait = ReceiveInput { wait_seconds: Some(30), ..ReceiveInput::default() };
+    assert_eq!(messages.receive("rules", &wait).await?[0].content.get(), "21");
+    messages.extend(id, &ExtendInput { attempt: 1, seconds: 600 }).await?;
+    messages.nack(id, &NackInput { attempt: 1, delay_seconds: Some(0), ..NackInput::default() }).await?;
+    assert_eq!(messages.receive("rules", &wait).await?[0].attempt, 2);
+    messages.ack(id, &AckInput { reply: Some(to_raw_value(&42)?) }).await?;
+    let reply = messages.request(&request, 30).await?.reply.context("no reply")?;
+    assert_eq!(json!(reply.body), 42);
+
+    let held = MessageInput { check: Some(CheckInput { path: "/check".into() }), ..message };
+    let (confirmed, discarded) = (messages.send(&held).await?.id, messages.send(&held).await?.id);
+    messages.confirm(confirmed).await?;
+    messages.discard(discarded).await?;
+    assert_eq!(
+        json!([messages.get(confirmed).await?.status, messages.get(discarded).await?.status]),
+        json!(["pending", "cancelled"])
+    );
+    node.stop().await;
+    Ok(())
+}
