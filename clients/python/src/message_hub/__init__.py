@@ -1,0 +1,45 @@
+"""Send and receive messages through Message Hub."""
+
+from ._async_client import AsyncHub
+from ._batches import AsyncOutbox, Outbox, Transaction
+from ._calls import MessageOptions
+from ._client import Hub
+from ._database import Database, PostgresDatabase, SQLiteDatabase
+from ._errors import (
+    HubError,
+    NotAcceptedError,
+    ReplyError,
+    ReplyTimeoutError,
+    RolledBackError,
+    UnknownOutcomeError,
+)
+from ._inbox import Inbox, MemoryInbox
+from ._message import Message, Reject, Retry
+from ._participant import Branch, Participant
+from ._receiver import Receiver
+
+__all__ = [
+    "AsyncHub",
+    "AsyncOutbox",
+    "Branch",
+    "Database",
+    "Hub",
+    "HubError",
+    "Inbox",
+    "MemoryInbox",
+    "Message",
+    "MessageOptions",
+    "NotAcceptedError",
+    "Outbox",
+    "Participant",
+    "PostgresDatabase",
+    "Receiver",
+    "Reject",
+    "ReplyError",
+    "ReplyTimeoutError",
+    "Retry",
+    "RolledBackError",
+    "SQLiteDatabase",
+    "Transaction",
+    "UnknownOutcomeError",
+]

@@ -1,0 +1,144 @@
+"""The asyncio client."""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import Any
+
+from typing_extensions import Self, Unpack
+
+from . import _calls
+from ._batches import AsyncOutbox, Transaction
+from ._calls import Call, MessageOptions, ReplyWait
+from ._config import Config, Token
+from ._consumer import Consumer
+from ._errors import HubError
+from ._heartbeats import Heartbeats
+from ._receiver import Receiver
+from ._transport import AsyncTransport
+from .types import RegisteredView
+
+
+class AsyncHub:
+    """`Hub` for asyncio, with the same arguments and methods."""
+
+    def __init__(
+        self,
+        service: str,
+        *,
+        url: str | Sequence[str] | None = None,
+        token: Token | None = None,
+        timeout: float = 30,
+        ca_file: str | None = None,
+    ) -> None:
+        self.service = service
+        self._config = Config.load(url, token, timeout, ca_file)
+        self._transport = AsyncTransport(self._config)
+        self._heartbeats = Heartbeats(self._config)
+
+    async def send(
+        self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]
+    ) -> str:
+        """Sends a message to a service. Returns its id once it is durable."""
+        call = _calls.send(self.service, {"target_service": target}, message_type, content, options)
+        accepted = await self._transport.run(call)
+        return str(accepted["id"])
+
+    async def publish(
+        self, topic: str, message_type: str, content: object, **options: Unpack[MessageOptions]
+    ) -> str:
+        """Sends a message to each subscriber of a topic. Returns its id once it is durable."""
+        call = _calls.send(self.service, {"topic": topic}, message_type, content, options)
+        accepted = await self._transport.run(call)
+        return str(accepted["id"])
+
+    async def request(
+        self,
+        target: str,
+        message_type: str,
+        content: object,
+        *,
+        timeout: float = 30,
+        **options: Unpack[MessageOptions],
+    ) -> Any:
+        """Sends a message, and returns what its handler returns. Raises `ReplyError` without such a reply."""
+        wait = ReplyWait(
+            _calls.send(self.service, {"target_service": target}, message_type, content, options), timeout
+        )
+        while call := wait.next_call():
+            try:
+                wait.outcome = await self._transport.run(call)
+            except HubError as error:
+                if wait.outcome:
+                    raise wait.timeout_error() from error
+                raise
+        return wait.reply()
+
+    async def register(self, url: str | None = None, **settings: Any) -> RegisteredView:
+        """Registers this service, with an instance at `url`. `settings` are those of the REST API.
+
+        If the service has a health check of the kind `ttl`, heartbeats run until the client is closed.
+        """
+        call = _calls.register(self.service, url, settings)
+        registered: RegisteredView = await self._transport.run(call)
+        self._heartbeats.start(call, registered)
+        return registered
+
+    async def create_topic(self, topic: str) -> None:
+        """Creates a topic, unless it exists."""
+        await self._transport.run(Call("PUT", _calls.path("topics", topic)))
+
+    async def subscribe(
+        self,
+        topic: str,
+        *,
+        message_types: Sequence[str] = (),
+        metadata: Mapping[str, Sequence[str]] | None = None,
+    ) -> None:
+        """Subscribes this service to a topic, or replaces its filters."""
+        await self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata))
+
+    async def consume(
+        self,
+        receiver: Receiver,
+        *,
+        concurrency: int = 10,
+        lease_seconds: int = 30,
+        shutdown_timeout: float = 20,
+        stop: asyncio.Event | None = None,
+    ) -> None:
+        """Like `Hub.consume`. Cancelling its task shuts it down in the same way."""
+        consumer = Consumer(self._transport, self.service, receiver._handlers, concurrency, lease_seconds)
+        await consumer.run(stop, shutdown_timeout)
+
+    def outbox(self) -> AsyncOutbox:
+        """A block whose messages are delivered if, and only if, a local transaction commits."""
+        return AsyncOutbox(self.service, self._transport)
+
+    @asynccontextmanager
+    async def transaction(
+        self, *, metadata: Mapping[str, Any] | None = None, idempotency_key: str | None = None
+    ) -> AsyncIterator[Transaction]:
+        """A block that commits at all its participants when it ends, or raises `RolledBackError`."""
+        transaction = Transaction(self.service)
+        yield transaction
+        transaction.result = await self._transport.run(transaction._commit_call(metadata, idempotency_key))
+
+    async def call(
+        self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None
+    ) -> Any:
+        """Makes any call below `/api/v1`. `message_hub.types` describes the bodies."""
+        return await self._transport.run(
+            Call(method.upper(), path, body, idempotency_key or _calls.new_key())
+        )
+
+    async def aclose(self) -> None:
+        """Stops the heartbeats, and closes the connections."""
+        self._heartbeats.stop()
+        await self._transport.aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()

@@ -1,0 +1,146 @@
+"""Messages that a block collects, to send them with a local or a distributed transaction."""
+
+import copy
+import logging
+from collections.abc import Mapping
+from typing import Any
+
+from typing_extensions import Self, Unpack
+
+from . import _calls
+from ._calls import Call, MessageOptions
+from ._errors import HubError, NotAcceptedError
+from ._transport import AsyncTransport, Transport
+from .types import DecidedView
+
+logger = logging.getLogger("message_hub")
+
+# Only the local commit lies between the hold and the confirmation, so the hub can ask soon.
+_CHECK_BACK = {"check": {"path": "/outbox/check"}, "check_after_seconds": 10}
+_UNCONFIRMED = "committed messages stay held until the hub's check-back: %s"
+
+
+class _Batch:
+    def __init__(self, sender: str) -> None:
+        self._sender = sender
+        self._messages: list[dict[str, Any]] = []
+        self._is_closed = False
+
+    def send(
+        self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]
+    ) -> None:
+        """Adds a message to a service."""
+        self._add(
+            self._messages,
+            _calls.message(self._sender, {"target_service": target}, message_type, content, options),
+        )
+
+    def publish(
+        self, topic: str, message_type: str, content: object, **options: Unpack[MessageOptions]
+    ) -> None:
+        """Adds a message to a topic."""
+        self._add(
+            self._messages, _calls.message(self._sender, {"topic": topic}, message_type, content, options)
+        )
+
+    def _add(self, items: list[dict[str, Any]], item: dict[str, Any]) -> None:
+        self._require_open()
+        items.append(copy.deepcopy(item))
+
+    def _require_open(self) -> None:
+        if self._is_closed:
+            raise RuntimeError("too late: this batch has gone to the hub")
+
+
+class Transaction(_Batch):
+    """The participants and messages of a distributed transaction."""
+
+    def __init__(self, sender: str) -> None:
+        super().__init__(sender)
+        self._participants: list[dict[str, Any]] = []
+        self.result: DecidedView | None = None
+        """The hub's response, once the block has committed."""
+
+    def enlist(
+        self, service: str, metadata: Mapping[str, Any] | None = None, *, branch: str | None = None
+    ) -> None:
+        """Adds a participant, which gets `metadata` as `own_metadata`. `branch` names its part."""
+        self._add(self._participants, {"service": service, "id": branch, "metadata": metadata})
+
+    def _commit_call(self, metadata: Mapping[str, Any] | None, key: str | None) -> Call:
+        self._is_closed = True
+        body = {"participants": self._participants, "messages": self._messages, "metadata": metadata}
+        # The hub collects votes for up to ten seconds.
+        return Call("POST", "/transactions?mode=one_shot", body, key or _calls.new_key(), wait=10)
+
+
+class _HeldBatch(_Batch):
+    _ids: list[str] | None = None
+
+    def _hold_call(self) -> Call | None:
+        self._require_open()
+        self._is_closed = True
+        body = {"messages": [message | _CHECK_BACK for message in self._messages]}
+        return Call("POST", "/messages/batch?hold=true&atomic=true", body) if self._messages else None
+
+    def _on_held(self, response: Mapping[str, Any]) -> list[str]:
+        for result in response["results"]:
+            if result["status"] != "held":
+                raise NotAcceptedError(f"an earlier message with this idempotency key is {result['status']}")
+        self._ids = [result["id"] for result in response["results"]]
+        return list(self._ids)
+
+    def _confirm_calls(self, error: object) -> list[Call]:
+        self._is_closed = True
+        # After an error, the commit may still have happened. Only the check-back can tell.
+        if error is not None or not self._messages:
+            return []
+        if self._ids is None:
+            raise RuntimeError("nothing was sent: pass the outbox to `database.transaction`, or call `hold`")
+        return [Call("POST", _calls.path("messages", message_id, "confirm")) for message_id in self._ids]
+
+
+class Outbox(_HeldBatch):
+    """Messages that are delivered if, and only if, a local transaction commits."""
+
+    def __init__(self, sender: str, transport: Transport) -> None:
+        super().__init__(sender)
+        self._transport = transport
+
+    def hold(self) -> list[str]:
+        """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
+        call = self._hold_call()
+        return self._on_held(self._transport.run(call)) if call else []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        try:
+            for call in self._confirm_calls(error_type):
+                self._transport.run(call)
+        except HubError as error:
+            logger.warning(_UNCONFIRMED, error)
+
+
+class AsyncOutbox(_HeldBatch):
+    """`Outbox` for `AsyncHub`."""
+
+    def __init__(self, sender: str, transport: AsyncTransport) -> None:
+        super().__init__(sender)
+        self._transport = transport
+
+    async def hold(self) -> list[str]:
+        """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
+        call = self._hold_call()
+        return self._on_held(await self._transport.run(call)) if call else []
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        try:
+            for call in self._confirm_calls(error_type):
+                await self._transport.run(call)
+        except HubError as error:
+            logger.warning(_UNCONFIRMED, error)

@@ -1,0 +1,150 @@
+"""The calls of the REST API as values, and what their responses mean. No I/O."""
+
+import math
+import secrets
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from typing import Any, TypedDict
+from urllib.parse import quote, urlsplit
+
+from ._errors import ReplyError, ReplyTimeoutError
+from .types import RegisteredView
+
+_MAX_WAIT = 60
+# Time for the hub to store a request, before it begins to wait for the reply.
+_ACCEPT_TIME = 3
+
+
+class MessageOptions(TypedDict, total=False):
+    """The optional fields of a message, as the REST API names them."""
+
+    idempotency_key: str
+    ordering_key: str
+    metadata: Mapping[str, Any]
+    priority: int
+    delay_seconds: int
+    deliver_at: datetime | str
+    ttl_seconds: int
+    expires_at: datetime | str
+    max_retries: int
+    keep_reply: bool
+
+
+def new_key() -> str:
+    """An idempotency key. It begins with the time, which keeps the hub's index of keys compact."""
+    return f"{time.time_ns() // 1_000_000:012x}-{secrets.token_hex(10)}"
+
+
+@dataclass(frozen=True)
+class Call:
+    method: str
+    # Below /api/v1, with the query.
+    path: str
+    body: Any = None
+    key: str = field(default_factory=new_key)
+    # Seconds for which a node may wait before it responds.
+    wait: float = 0
+    # Seconds for all attempts; by default, the client's timeout and `wait`.
+    timeout: float | None = None
+
+
+def path(*segments: str) -> str:
+    """A path in which no segment can act as two, or as `..`."""
+    if any(segment in ("", ".", "..") for segment in segments):
+        raise ValueError("a name must not be empty, '.' or '..'")
+    return "".join(f"/{quote(segment, safe='')}" for segment in segments)
+
+
+def message(
+    sender: str, recipient: Mapping[str, str], message_type: str, content: object, options: MessageOptions
+) -> dict[str, Any]:
+    # Sorted, because a repeat must have the same bytes.
+    return {
+        "sender_service": sender,
+        **recipient,
+        "message_type": message_type,
+        "content": content,
+        **dict(sorted(options.items())),
+    }
+
+
+def send(
+    sender: str, recipient: Mapping[str, str], message_type: str, content: object, options: MessageOptions
+) -> Call:
+    body = message(sender, recipient, message_type, content, options)
+    key = body.pop("idempotency_key", None)
+    return Call("POST", "/messages", body, new_key() if key is None else str(key))
+
+
+def subscribe(
+    service: str, topic: str, message_types: Sequence[str], metadata: Mapping[str, Sequence[str]] | None
+) -> Call:
+    return Call(
+        "PUT",
+        path("topics", topic, "subscriptions", service),
+        {"message_types": message_types, "metadata": metadata},
+    )
+
+
+def register(service: str, url: str | None, settings: Mapping[str, Any]) -> Call:
+    return Call("POST", "/services/register", {"name": service, "url": url, **settings})
+
+
+def heartbeat(registered: RegisteredView, url: str | None) -> tuple[Call, float] | None:
+    """The heartbeat of the instance at `url` and its interval, if the hub expects one."""
+    service = registered["service"]
+    check = service["health_check"]
+    if url is None or check["kind"] != "ttl":
+        return None
+    for instance in service["instances"]:
+        if _address(instance["url"]) == _address(url):
+            target = path("services", service["name"], "instances", instance["id"], "heartbeat")
+            return Call("PUT", target, timeout=check["interval_s"]), check["interval_s"] / 2
+    raise ValueError(f"cannot send heartbeats: write {url} as `message-hub services get` shows it")
+
+
+def _address(url: str) -> tuple[object, ...]:
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    return parts.scheme, parts.hostname, port, parts.path.rstrip("/")
+
+
+class ReplyWait:
+    """Repeats a send until its message has ended, because the hub waits for only a minute at a time."""
+
+    def __init__(self, call: Call, timeout: float) -> None:
+        if timeout <= 0:
+            raise ValueError("timeout must be more than 0 seconds")
+        self._call = call
+        self._deadline = time.monotonic() + timeout
+        # The last response; empty until the hub has accepted the message.
+        self.outcome: dict[str, Any] = {}
+
+    def next_call(self) -> Call | None:
+        left = self._deadline - time.monotonic()
+        if self.outcome and (left <= 0 or not self._is_open()):
+            return None
+        wait = min(math.ceil(left), _MAX_WAIT)
+        return replace(self._call, path=f"/messages?wait={wait}", wait=wait, timeout=left + _ACCEPT_TIME)
+
+    def timeout_error(self) -> ReplyTimeoutError:
+        hint = f"message-hub messages get {self.outcome['id']}"
+        return ReplyTimeoutError(f"no reply in time; the hub keeps trying. To see why: {hint}", self.outcome)
+
+    def reply(self) -> Any:
+        if self._is_open():
+            raise self.timeout_error()
+        status, reply = self.outcome["status"], self.outcome.get("reply", {})
+        if status != "delivered":
+            cause = reply.get("body") or self.outcome.get("error_message", "no attempt succeeded")
+            raise ReplyError(f"the request ended as {status}: {cause}", self.outcome)
+        if "body" not in reply:
+            raise ReplyError(
+                "the request was delivered, but its reply was cut off or over 64 KiB", self.outcome
+            )
+        return None if reply["body"] == "" else reply["body"]
+
+    def _is_open(self) -> bool:
+        return self.outcome["status"] in ("pending", "delivering", "retrying")

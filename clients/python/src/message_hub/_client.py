@@ -1,0 +1,152 @@
+"""The blocking client."""
+
+import asyncio
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
+from typing import Any
+
+from typing_extensions import Self, Unpack
+
+from . import _calls
+from ._batches import Outbox, Transaction
+from ._calls import Call, MessageOptions, ReplyWait
+from ._config import Config, Token
+from ._consumer import Consumer
+from ._errors import HubError
+from ._heartbeats import Heartbeats
+from ._receiver import Receiver
+from ._transport import AsyncTransport, Transport
+from .types import RegisteredView
+
+
+class Hub:
+    """A client that acts as `service`. Threads can share it.
+
+    `url`, `token` and `ca_file` default to MESSAGE_HUB_URL, MESSAGE_HUB_TOKEN and MESSAGE_HUB_CA_FILE.
+    Each call fails over between the nodes, and retries for `timeout` seconds.
+    """
+
+    def __init__(
+        self,
+        service: str,
+        *,
+        url: str | Sequence[str] | None = None,
+        token: Token | None = None,
+        timeout: float = 30,
+        ca_file: str | None = None,
+    ) -> None:
+        self.service = service
+        self._config = Config.load(url, token, timeout, ca_file)
+        self._transport = Transport(self._config)
+        self._heartbeats = Heartbeats(self._config)
+
+    def send(self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]) -> str:
+        """Sends a message to a service. Returns its id once it is durable."""
+        call = _calls.send(self.service, {"target_service": target}, message_type, content, options)
+        accepted = self._transport.run(call)
+        return str(accepted["id"])
+
+    def publish(
+        self, topic: str, message_type: str, content: object, **options: Unpack[MessageOptions]
+    ) -> str:
+        """Sends a message to each subscriber of a topic. Returns its id once it is durable."""
+        call = _calls.send(self.service, {"topic": topic}, message_type, content, options)
+        accepted = self._transport.run(call)
+        return str(accepted["id"])
+
+    def request(
+        self,
+        target: str,
+        message_type: str,
+        content: object,
+        *,
+        timeout: float = 30,
+        **options: Unpack[MessageOptions],
+    ) -> Any:
+        """Sends a message, and returns what its handler returns. Raises `ReplyError` without such a reply."""
+        wait = ReplyWait(
+            _calls.send(self.service, {"target_service": target}, message_type, content, options), timeout
+        )
+        while call := wait.next_call():
+            try:
+                wait.outcome = self._transport.run(call)
+            except HubError as error:
+                if wait.outcome:
+                    raise wait.timeout_error() from error
+                raise
+        return wait.reply()
+
+    def register(self, url: str | None = None, **settings: Any) -> RegisteredView:
+        """Registers this service, with an instance at `url`. `settings` are those of the REST API.
+
+        If the service has a health check of the kind `ttl`, heartbeats run until the client is closed.
+        """
+        call = _calls.register(self.service, url, settings)
+        registered: RegisteredView = self._transport.run(call)
+        self._heartbeats.start(call, registered)
+        return registered
+
+    def create_topic(self, topic: str) -> None:
+        """Creates a topic, unless it exists."""
+        self._transport.run(Call("PUT", _calls.path("topics", topic)))
+
+    def subscribe(
+        self,
+        topic: str,
+        *,
+        message_types: Sequence[str] = (),
+        metadata: Mapping[str, Sequence[str]] | None = None,
+    ) -> None:
+        """Subscribes this service to a topic, or replaces its filters."""
+        self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata))
+
+    def consume(
+        self,
+        receiver: Receiver,
+        *,
+        concurrency: int = 10,
+        lease_seconds: int = 30,
+        shutdown_timeout: float = 20,
+        stop: threading.Event | None = None,
+    ) -> None:
+        """Pulls this service's messages and runs their handlers, until `stop` is set.
+
+        Without `stop`, it ends on SIGTERM or Ctrl-C. Running handlers then get `shutdown_timeout` seconds,
+        and the messages of those that need longer go back to the hub.
+        """
+
+        async def run() -> None:
+            async with aclosing(AsyncTransport(self._config)) as transport:
+                consumer = Consumer(transport, self.service, receiver._handlers, concurrency, lease_seconds)
+                await consumer.run(stop, shutdown_timeout)
+
+        asyncio.run(run())
+
+    def outbox(self) -> Outbox:
+        """A block whose messages are delivered if, and only if, a local transaction commits."""
+        return Outbox(self.service, self._transport)
+
+    @contextmanager
+    def transaction(
+        self, *, metadata: Mapping[str, Any] | None = None, idempotency_key: str | None = None
+    ) -> Iterator[Transaction]:
+        """A block that commits at all its participants when it ends, or raises `RolledBackError`."""
+        transaction = Transaction(self.service)
+        yield transaction
+        transaction.result = self._transport.run(transaction._commit_call(metadata, idempotency_key))
+
+    def call(self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None) -> Any:
+        """Makes any call below `/api/v1`. `message_hub.types` describes the bodies."""
+        return self._transport.run(Call(method.upper(), path, body, idempotency_key or _calls.new_key()))
+
+    def close(self) -> None:
+        """Stops the heartbeats, and closes the connections."""
+        self._heartbeats.stop()
+        self._transport.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -1,0 +1,63 @@
+"""The settings of a client, from its arguments and the environment."""
+
+import os
+import re
+import ssl
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+import httpx
+
+Token = str | Callable[[], str]
+
+_DEFAULT_URL = "http://127.0.0.1:8200"
+# What env files and editors leave around a value.
+_PADDING = " \t\r\n\"'\ufeff"
+
+
+def clean(value: str) -> str:
+    return value.strip(_PADDING)
+
+
+@dataclass
+class Config:
+    urls: list[str]
+    token: Token = field(repr=False)
+    timeout: float
+    ca_file: str | None
+    # The index of the node that is asked first.
+    preferred: int = 0
+
+    @classmethod
+    def load(
+        cls, url: str | Sequence[str] | None, token: Token | None, timeout: float, ca_file: str | None
+    ) -> "Config":
+        if timeout <= 0:
+            raise ValueError("timeout must be more than 0 seconds")
+        url = url or os.environ.get("MESSAGE_HUB_URL", "")
+        parts = re.split(r"[,\s]+", url) if isinstance(url, str) else url
+        return cls(
+            urls=[_base_url(part) for part in map(clean, parts) if part] or [_DEFAULT_URL],
+            token=os.environ.get("MESSAGE_HUB_TOKEN", "") if token is None else token,
+            timeout=timeout,
+            ca_file=ca_file or clean(os.environ.get("MESSAGE_HUB_CA_FILE", "")) or None,
+        )
+
+    def authorization(self) -> dict[str, str]:
+        token = clean(self.token() if callable(self.token) else self.token).removeprefix("Bearer ")
+        if not re.fullmatch(r"[!-~]*", token):
+            raise ValueError("the token has a space, a line break or a non-ASCII character: copy it again")
+        return {"Authorization": f"Bearer {token}"} if token else {}
+
+    def ssl_context(self) -> ssl.SSLContext:
+        context = httpx.create_ssl_context()
+        if self.ca_file:
+            context.load_verify_locations(self.ca_file)
+        return context
+
+
+def _base_url(text: str) -> str:
+    url = httpx.URL(text if "://" in text else f"http://{text}").copy_with(userinfo=b"")
+    if url.scheme not in ("http", "https") or not url.host or url.query:
+        raise ValueError(f"the hub's URL must be http://host:port or https://host:port, not {url}")
+    return str(url).rstrip("/").removesuffix("/api/v1")

@@ -1,0 +1,133 @@
+"""Which node a call goes to next, after which delay, and what its failures add up to. No I/O."""
+
+import logging
+import random
+import time
+from typing import Any
+from urllib.parse import quote
+
+import httpx
+
+from ._calls import Call
+from ._config import Config
+from ._errors import (
+    KEY_IN_PROGRESS,
+    ROLLED_BACK,
+    HubError,
+    NotAcceptedError,
+    RolledBackError,
+    UnknownOutcomeError,
+    describe,
+)
+from ._json import dumps
+
+logger = logging.getLogger("message_hub")
+
+_CONNECT_TIMEOUT = 3
+_INITIAL_BACKOFF = 0.1
+_MAX_BACKOFF = 2
+# With less time, an attempt would only turn a certain failure into an unknown outcome.
+_MIN_ATTEMPT_TIME = 0.25
+_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+
+
+class Failover:
+    """The attempts of one call. Each has the same idempotency key and the same bytes."""
+
+    def __init__(self, config: Config, call: Call) -> None:
+        self._config = config
+        self._call = call
+        self._body = None if call.body is None else dumps(call.body).encode()
+        timeout = call.timeout or config.timeout + call.wait
+        self._deadline = time.monotonic() + timeout
+        # A node that hangs must leave time for the others.
+        self._attempt_timeout = call.wait + min(timeout, config.timeout) / len(config.urls)
+        self._node = config.preferred
+        self._failures = 0
+        self._backoff = _INITIAL_BACKOFF
+        self._retry_after = 0.0
+        self._may_have_succeeded = False
+        self._problem: dict[str, Any] = {}
+        self.result: Any = None
+
+    def request(self) -> httpx.Request:
+        """The next attempt."""
+        key = quote(self._call.key, safe=";/?:@&=+$,!*'()#")
+        headers = {**self._config.authorization(), "Idempotency-Key": key, "User-Agent": "message-hub-python"}
+        if self._body is not None:
+            headers["Content-Type"] = "application/json"
+        seconds = max(min(self._attempt_timeout, self._deadline - time.monotonic()), _MIN_ATTEMPT_TIME)
+        timeout = httpx.Timeout(seconds, connect=min(seconds, _CONNECT_TIMEOUT))
+        url = f"{self._config.urls[self._node]}/api/v1{self._call.path}"
+        return httpx.Request(
+            self._call.method,
+            url,
+            headers=headers,
+            content=self._body,
+            extensions={"timeout": timeout.as_dict()},
+        )
+
+    def on_response(self, response: httpx.Response) -> float | None:
+        """Like `on_error`, but returns `None` once `result` is set."""
+        status = response.status_code
+        try:
+            body = response.json()
+        except ValueError:
+            body = None
+        if status == 204 or (response.is_success and isinstance(body, dict)):
+            self.result = body
+            return None
+
+        is_from_hub = isinstance(body, dict) and str(body.get("code")).startswith("HUB-")
+        detail = f"{self._config.urls[self._node]} responded with {status}, but not like a Message Hub"
+        self._problem = body if is_from_hub else {"status": status, "detail": detail}
+        is_unknown = (
+            self._problem.get("outcome") == "unknown"
+            or self._problem.get("code") == KEY_IN_PROGRESS
+            # A proxy does not know what the node did.
+            or (status >= 500 and not (is_from_hub and status == 503))
+        )
+        self._may_have_succeeded |= is_unknown
+        if not is_unknown and status not in (408, 429, 503):
+            raise self._error()
+        header = response.headers.get("Retry-After", "")
+        milliseconds = self._problem.get("retry_after_ms", int(header) * 1000 if header.isdecimal() else 0)
+        self._retry_after = max(self._retry_after, milliseconds / 1000)
+        return self._next_delay()
+
+    def on_error(self, error: httpx.RequestError) -> float:
+        """Returns the delay before the next attempt. Raises if the call has failed."""
+        self._may_have_succeeded |= not isinstance(error, _NOT_SENT)
+        # What another node has said tells more.
+        if "code" not in self._problem:
+            cause = str(error) or type(error).__name__
+            self._problem = {
+                "detail": f"no response from {self._config.urls[self._node]}: {cause}",
+                "cure": "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes.",
+            }
+        return self._next_delay()
+
+    def _next_delay(self) -> float:
+        nodes = len(self._config.urls)
+        self._failures += 1
+        self._node = self._config.preferred = (self._node + 1) % nodes
+        delay = 0.0
+        if self._failures % nodes == 0:
+            delay = max(self._retry_after, self._backoff * random.uniform(0.5, 1))
+            self._backoff = min(self._backoff * 2, _MAX_BACKOFF)
+            self._retry_after = 0
+        left = self._deadline - time.monotonic()
+        if delay + _MIN_ATTEMPT_TIME >= left:
+            raise self._error()
+        if self._failures == 3 * nodes:
+            logger.warning("%s; retrying for up to %.0f s", self._problem["detail"], left)
+        return delay
+
+    def _error(self) -> HubError:
+        text = describe(self._problem)
+        if self._problem.get("code") == ROLLED_BACK:
+            return RolledBackError(text, self._problem)
+        # A refusal says nothing about an earlier attempt: the token may have expired in between.
+        if self._may_have_succeeded and self._call.method != "GET":
+            return UnknownOutcomeError(f"the outcome is unknown: {text}", self._problem, self._call.key)
+        return NotAcceptedError(text, self._problem)

@@ -1,0 +1,68 @@
+"""A message as its handler sees it, and what a handler can answer."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from ._json import dumps
+
+
+@dataclass(frozen=True)
+class Message:
+    """A delivered message. Each attempt has the same `id`."""
+
+    id: str
+    type: str
+    content: Any
+    sender: str
+    metadata: dict[str, Any]
+    created_at: datetime
+    attempt: int
+    ordering_key: str | None = None
+    topic: str | None = None
+    publication_id: str | None = None
+    traceparent: str | None = None
+
+
+class Retry(Exception):
+    """Raise it to get the message again: in `after` seconds, or after the service's backoff."""
+
+    def __init__(self, reason: str = "the handler asked for a retry", *, after: float | None = None) -> None:
+        super().__init__(reason)
+        self.after = after
+
+
+class Reject(Exception):
+    """Raise it with a reason to make the message a dead letter, or to vote no on a transaction."""
+
+
+def from_envelope(envelope: Mapping[str, Any]) -> Message:
+    return Message(
+        id=envelope["id"],
+        type=envelope["message_type"],
+        content=envelope["content"],
+        sender=envelope["sender_service"],
+        metadata=envelope["metadata"],
+        # Python 3.10 does not read the Z.
+        created_at=datetime.fromisoformat(envelope["created_at"].replace("Z", "+00:00")),
+        attempt=envelope["attempt"],
+        ordering_key=envelope.get("ordering_key"),
+        topic=envelope.get("topic"),
+        publication_id=envelope.get("publication_id"),
+        traceparent=envelope.get("traceparent"),
+    )
+
+
+NO_REPLY = "null"
+
+
+def raise_if_error(result: object) -> None:
+    """A handler may return `Retry` or `Reject` instead of raising it."""
+    if isinstance(result, Exception):
+        raise result
+
+
+def encode_reply(result: object) -> str:
+    raise_if_error(result)
+    return dumps(result)

@@ -1,0 +1,125 @@
+"""Runs the real hub for tests."""
+
+import os
+import re
+import shutil
+import subprocess
+import sysconfig
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+from typing_extensions import Self
+
+from ._client import Hub
+from ._receiver import Receiver
+
+__all__ = ["HubServer"]
+
+_START_TIMEOUT = 60
+_POLL_INTERVAL = 0.02
+
+
+class HubServer:
+    """An empty hub on free ports. `token` has every scope, and can act as any service.
+
+    The program is MESSAGE_HUB_BIN, that of the package `message-hub-server`, or `message-hub` on the PATH.
+    """
+
+    def __init__(self, nodes: int = 1) -> None:
+        self._program = _find_program()
+        with ExitStack() as cleanup:
+            self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="message-hub-")))
+            log = self.folder / "dev.log"
+            command = [self._program, "dev", "--no-demo", "--port=0", f"--nodes={nodes}", "--data=data"]
+            with log.open("w") as output:
+                # No environment: the application's DATABASE_URL or SECRET_KEY is not meant for the hub.
+                process = subprocess.Popen(command, stdout=output, stderr=output, cwd=self.folder, env={})
+            cleanup.callback(process.wait)
+            cleanup.callback(process.terminate)
+            self.url, self.token = _wait_for_start(process, log)
+            self._operator = cleanup.enter_context(Hub("operator", url=self.url, token=self.token))
+            self._cleanup = cleanup.pop_all()
+
+    @property
+    def env(self) -> dict[str, str]:
+        """The environment variables that point a client at this hub."""
+        return {"MESSAGE_HUB_URL": self.url, "MESSAGE_HUB_TOKEN": self.token}
+
+    def client(self, service: str) -> Hub:
+        """A client that is closed with the hub."""
+        return self._cleanup.enter_context(Hub(service, url=self.url, token=self.token))
+
+    def consume(self, service: str, receiver: Receiver) -> None:
+        """Consumes the messages of a pull service in the background, until the hub is closed."""
+        stop = threading.Event()
+        client = self.client(service)
+        consumer = self._cleanup.enter_context(ThreadPoolExecutor(1)).submit(
+            client.consume, receiver, stop=stop
+        )
+        self._cleanup.callback(consumer.result)
+        self._cleanup.callback(stop.set)
+
+    def run(self, *arguments: str | os.PathLike[str]) -> str:
+        """Runs a command against this hub, such as `run("apply", "-f", "hub.yaml")`. Returns its output."""
+        done = subprocess.run(
+            [self._program, *arguments], env=os.environ | self.env, capture_output=True, text=True
+        )
+        if done.returncode != 0:
+            raise RuntimeError(f"message-hub exited with {done.returncode}:\n{done.stdout}{done.stderr}")
+        return done.stdout
+
+    def wait_until_idle(self, timeout: float = 30) -> None:
+        """Waits until no registered service or topic has an open message. Held messages do not count."""
+        deadline = time.monotonic() + timeout
+        previous = None
+        while True:
+            backlogs = self._backlogs()
+            open_messages = {name: depth for name, (depth, _) in backlogs.items() if depth}
+            # A handler may send to a service that was read already, so only two equal readings count.
+            if not open_messages and backlogs == previous:
+                return
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"messages are still open: {open_messages}")
+            previous = backlogs
+            time.sleep(_POLL_INTERVAL)
+
+    def _backlogs(self) -> dict[str, tuple[int, int]]:
+        services = self._operator.call("GET", "/services?limit=1000")["items"]
+        backlogs = [
+            self._operator.call("GET", f"/services/{service['name']}/backlog") for service in services
+        ]
+        return {backlog["service"]: (backlog["depth"], backlog["accepted_total"]) for backlog in backlogs}
+
+    def close(self) -> None:
+        """Stops the hub, and deletes its data."""
+        self._cleanup.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _find_program() -> str:
+    folders = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
+    program = os.environ.get("MESSAGE_HUB_BIN") or shutil.which("message-hub", path=folders)
+    if not program:
+        raise FileNotFoundError("no program message-hub: install message-hub-server, or set MESSAGE_HUB_BIN")
+    return str(Path(program).absolute())
+
+
+def _wait_for_start(process: subprocess.Popen[bytes], log: Path) -> tuple[str, str]:
+    deadline = time.monotonic() + _START_TIMEOUT
+    while True:
+        has_failed = process.poll() is not None or time.monotonic() > deadline
+        output = log.read_text("utf-8", errors="replace")
+        if found := re.search(r"MESSAGE_HUB_URL=(\S+)\n.*MESSAGE_HUB_TOKEN=(\S+)\n", output):
+            return found[1], found[2]
+        if has_failed:
+            raise RuntimeError(f"the hub did not start:\n{output}")
+        time.sleep(_POLL_INTERVAL)

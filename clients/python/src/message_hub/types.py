@@ -1,0 +1,1783 @@
+"""The bodies of the REST API. Generated from api/openapi.json: do not edit."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, TypeAlias, TypedDict
+
+from typing_extensions import NotRequired
+
+
+class AckBatchInput(TypedDict):
+    """
+    Several messages whose work is done.
+    """
+
+    ids: list[str]
+
+
+class AckInput(TypedDict):
+    """
+    The result of the work on a message.
+    """
+
+    reply: NotRequired[Any]
+
+
+AttemptOutcome: TypeAlias = Literal[
+    'delivered', 'failed', 'rejected', 'not_sent', 'no_answer', 'hub_fault'
+]
+
+
+class AuditView(TypedDict):
+    """
+    One action by an operator.
+    """
+
+    action: str
+    actor: str
+    at: str
+    id: str
+    reason: NotRequired[str | None]
+    target: str
+
+
+BacklogBound: TypeAlias = Literal['count', 'bytes', 'age']
+
+
+class BacklogView(TypedDict):
+    """
+    The backlog of a service, from counters.
+    """
+
+    accepted_total: int
+    bytes: int
+    dead_letters: int
+    delivered_total: int
+    depth: int
+    in_flight: int
+    oldest: NotRequired[str | None]
+    oldest_age_s: float
+    service: str
+
+
+BodyFormat: TypeAlias = Literal['envelope', 'content']
+
+
+BranchState: TypeAlias = Literal['open', 'done', 'stuck', 'heuristic', 'resolved']
+
+
+class BreakerBacklog(TypedDict):
+    """
+    The messages for the target, from counters that may lag slightly.
+    """
+
+    in_flight: int
+    oldest: NotRequired[str | None]
+    waiting: int
+
+
+class BreakerConfigInput(TypedDict):
+    """
+    The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the
+    service's own settings.
+    """
+
+    failure_rate: NotRequired[float | None]
+    failure_threshold: NotRequired[int | None]
+    max_open_s: NotRequired[int | None]
+    min_calls: NotRequired[int | None]
+    reason: NotRequired[str | None]
+    reset_timeout_s: NotRequired[int | None]
+    slow_ms: NotRequired[int | None]
+    slow_rate: NotRequired[float | None]
+    success_threshold: NotRequired[int | None]
+    window_s: NotRequired[int | None]
+
+
+class BreakerInput(TypedDict):
+    """
+    Settings of the service's circuit breaker.
+    """
+
+    failure_rate: NotRequired[float | None]
+    failure_threshold: NotRequired[int | None]
+    max_open_s: NotRequired[int | None]
+    min_calls: NotRequired[int | None]
+    reset_timeout_s: NotRequired[int | None]
+    slow_ms: NotRequired[int | None]
+    slow_rate: NotRequired[float | None]
+    success_threshold: NotRequired[int | None]
+    window_s: NotRequired[int | None]
+
+
+class BreakerSettings(TypedDict):
+    """
+    The settings of a breaker.
+    """
+
+    failure_rate: float
+    failure_threshold: int
+    max_open_s: int
+    min_calls: int
+    reset_timeout_s: int
+    slow_ms: NotRequired[int | None]
+    slow_rate: float
+    success_threshold: int
+    window_s: int
+
+
+CauseView: TypeAlias = Literal['consecutive', 'failure_rate', 'slow_rate']
+
+
+class CheckInput(TypedDict):
+    """
+    Where to ask a sender whether to deliver a message that it holds back.
+    """
+
+    path: str
+
+
+CheckStatus: TypeAlias = Literal['ok', 'degraded', 'failing']
+
+
+Consistency: TypeAlias = Literal['linearizable', 'stale']
+
+
+class CopyView(TypedDict):
+    """
+    A subscriber's copy of a publication.
+    """
+
+    id: str
+    target_service: str
+
+
+class CountsView(TypedDict):
+    """
+    Calls in one window, as one node counted them.
+    """
+
+    calls: int
+    consecutive: int
+    failures: int
+    slow: int
+
+
+DeadReason: TypeAlias = Literal[
+    'gone', 'rejected', 'exhausted', 'too_old', 'no_target', 'backlog_full'
+]
+
+
+class DeliveredMessage(TypedDict):
+    """
+    A message, as its target gets it.
+    """
+
+    attempt: int
+    content: Any
+    created_at: str
+    id: str
+    message_type: str
+    metadata: dict[str, Any]
+    ordering_key: NotRequired[str | None]
+    publication_id: NotRequired[str | None]
+    sender_service: str
+    target_service: str
+    topic: NotRequired[str | None]
+
+
+DeliveryMode: TypeAlias = Literal['push', 'pull']
+
+
+class DrainInput(TypedDict):
+    """
+    Which node to drain.
+    """
+
+    node_id: NotRequired[int | None]
+
+
+class DrainView(TypedDict):
+    """
+    Whether a node is draining.
+    """
+
+    draining: bool
+    node_id: int
+
+
+EffectiveState: TypeAlias = Literal[
+    'closed',
+    'open',
+    'probe_due',
+    'half_open',
+    'forced_open',
+    'forced_closed',
+    'observe',
+]
+
+
+Encryption: TypeAlias = Literal['off', 'allow', 'require']
+
+
+ErrorClass: TypeAlias = Literal[
+    'name_not_found',
+    'connect',
+    'connect_timeout',
+    'tls',
+    'broken',
+    'timeout',
+    'guarded',
+    'local',
+    'lease_expired',
+    'retry_after',
+    'reply_cut',
+]
+
+
+EventSource: TypeAlias = Literal['cluster', 'node', 'operator']
+
+
+EventWhy: TypeAlias = Literal[
+    'votes',
+    'would_open',
+    'probe_granted',
+    'probes_succeeded',
+    'probe_failed',
+    'probe_throttled',
+    'lease_ended',
+    'mode_set',
+    'mode_ended',
+    'reset',
+    'configured',
+]
+
+
+class ExtendInput(TypedDict):
+    """
+    More time for the work on a message.
+    """
+
+    attempt: int
+    seconds: int
+
+
+class FieldProblem(TypedDict):
+    """
+    One field that is wrong.
+    """
+
+    code: str
+    detail: str
+    pointer: str
+
+
+Group: TypeAlias = Literal['control', 'messages']
+
+
+class GroupView(TypedDict):
+    """
+    A replicated group, as one node knows it.
+    """
+
+    applied_index: int
+    committed_index: int
+    last_log_index: int
+    leader: int | None
+    learners: list[int]
+    purged_index: int
+    ready: bool
+    snapshot_index: int
+    term: int
+    voters: list[int]
+
+
+class GroupsView(TypedDict):
+    """
+    The replicated groups.
+    """
+
+    control: GroupView
+    messages: NotRequired[GroupView | None]
+
+
+HealthCheckKind: TypeAlias = Literal['http', 'tcp', 'ttl', 'none']
+
+
+class HealthCheckView(TypedDict):
+    """
+    How instances are checked.
+    """
+
+    deregister_after_s: NotRequired[int | None]
+    headers: NotRequired[dict[str, str]]
+    healthy: int
+    interval_s: int
+    kind: HealthCheckKind | str
+    path: str
+    timeout_s: int
+    unhealthy: int
+
+
+HealthView: TypeAlias = Literal['passing', 'warning', 'critical']
+
+
+HeldBackBy: TypeAlias = Literal['pause', 'circuit_breaker', 'retry_after', 'hub_fault']
+
+
+class InstanceCheck(TypedDict):
+    """
+    One check of an instance.
+    """
+
+    at: str
+    detail: str
+    result: NotRequired[HealthView | str | None]
+    took_ms: int
+
+
+class InstanceInput(TypedDict):
+    """
+    An instance of a service.
+    """
+
+    id: NotRequired[str | None]
+    url: str
+    weight: NotRequired[int | None]
+
+
+class InstanceView(TypedDict):
+    """
+    An instance of a service.
+    """
+
+    health: HealthView | str
+    health_since: str
+    id: str
+    maintenance: bool
+    registered_at: str
+    url: str
+    weight: int
+
+
+JobAction: TypeAlias = Literal['replay', 'discard', 'cancel', 'resend']
+
+
+JobStatus: TypeAlias = Literal['running', 'waiting', 'stopping', 'stopped', 'finished']
+
+
+KeyForm: TypeAlias = Literal['bare', 'quoted']
+
+
+class Leaders(TypedDict):
+    """
+    The leaders of the groups; null if unknown.
+    """
+
+    control: int | None
+    messages: NotRequired[int | None]
+
+
+class MaintenanceInput(TypedDict):
+    """
+    Whether an instance is under maintenance.
+    """
+
+    maintenance: bool
+
+
+class MessageCounts(TypedDict):
+    """
+    How many messages there are, from counters that may lag slightly.
+    """
+
+    accepted_total: int
+    dead_letters: int
+    delivered_total: int
+    in_flight: int
+    open: int
+
+
+class MessageInput(TypedDict):
+    """
+    A message to send.
+    """
+
+    check: NotRequired[CheckInput | None]
+    check_after_seconds: NotRequired[int | None]
+    content: Any
+    delay_seconds: NotRequired[int | None]
+    deliver_at: NotRequired[str | None]
+    expires_at: NotRequired[str | None]
+    idempotency_key: NotRequired[str | None]
+    keep_reply: NotRequired[bool | None]
+    max_retries: NotRequired[int | None]
+    message_type: str
+    metadata: NotRequired[dict[str, Any] | None]
+    ordering_key: NotRequired[str | None]
+    priority: NotRequired[int | None]
+    sender_service: NotRequired[str | None]
+    target_service: NotRequired[str | None]
+    topic: NotRequired[str | None]
+    transaction_id: NotRequired[str | None]
+    ttl_seconds: NotRequired[int | None]
+
+
+MessageStatus: TypeAlias = Literal[
+    'held',
+    'pending',
+    'delivering',
+    'retrying',
+    'delivered',
+    'cancelled',
+    'expired',
+    'dead_letter',
+    'discarded',
+]
+
+
+class MinuteView(TypedDict):
+    """
+    One minute's traffic.
+    """
+
+    accepted: int
+    at: str
+    delivered: int
+
+
+class ModeInput(TypedDict):
+    """
+    Why to set a mode, and for how long.
+    """
+
+    reason: str
+    until: NotRequired[str | None]
+
+
+ModeView: TypeAlias = Literal['auto', 'forced_open', 'forced_closed', 'observe']
+
+
+class NackInput(TypedDict):
+    """
+    Why the work on a message failed, and what should follow.
+    """
+
+    attempt: int
+    delay_seconds: NotRequired[int | None]
+    reason: NotRequired[str | None]
+    reject: NotRequired[bool]
+
+
+NodeRole: TypeAlias = Literal['voter', 'learner']
+
+
+class ParticipantInput(TypedDict):
+    """
+    A participant, and how to call it.
+    """
+
+    id: NotRequired[str | None]
+    metadata: NotRequired[dict[str, Any] | None]
+    path: NotRequired[str | None]
+    read_only: NotRequired[bool | None]
+    service: str
+    timeout_ms: NotRequired[int | None]
+
+
+ParticipantPhase: TypeAlias = Literal['prepare', 'commit', 'abort']
+
+
+ParticipantState: TypeAlias = Literal[
+    'working', 'prepared', 'read_only', 'committed', 'aborted'
+]
+
+
+PauseReason: TypeAlias = Literal['asked', 'gone']
+
+
+class PauseView(TypedDict):
+    """
+    Who paused all transactions, and since when.
+    """
+
+    by: str
+    since: str
+
+
+class PausedView(TypedDict):
+    """
+    Whether transactions are paused.
+    """
+
+    paused: bool
+
+
+Phase2: TypeAlias = Literal['done', 'pending', 'split']
+
+
+class ProbeView(TypedDict):
+    """
+    The one delivery that a half-open breaker lets through.
+    """
+
+    granted_at: str
+    lease_until: str
+    node_id: int
+
+
+class QuorumView(TypedDict):
+    """
+    Whether a node can be stopped.
+    """
+
+    reason: str
+    safe: bool
+
+
+class ReceiveInput(TypedDict):
+    """
+    How many messages to receive, and for how long.
+    """
+
+    lease_seconds: NotRequired[int | None]
+    max: NotRequired[int | None]
+    wait_seconds: NotRequired[int | None]
+
+
+class ReceivedMessage(TypedDict):
+    """
+    A message under a lease: the body that a push would send, with the end of the lease.
+    """
+
+    attempt: int
+    content: Any
+    created_at: str
+    id: str
+    lease_until: str
+    message_type: str
+    metadata: dict[str, Any]
+    ordering_key: NotRequired[str | None]
+    publication_id: NotRequired[str | None]
+    sender_service: str
+    target_service: str
+    topic: NotRequired[str | None]
+    traceparent: NotRequired[str | None]
+    tracestate: NotRequired[str | None]
+
+
+class RenewInput(TypedDict):
+    """
+    More time for a transaction.
+    """
+
+    timeout_seconds: NotRequired[int | None]
+
+
+class ReplyView(TypedDict):
+    """
+    A target's response to a message with `keep_reply`.
+    """
+
+    body: NotRequired[Any]
+    status: int
+
+
+RequestOutcome: TypeAlias = Literal['unknown', 'committed', 'aborted']
+
+
+class ResetInput(TypedDict):
+    """
+    Why to reset a breaker, or to return it to automatic mode.
+    """
+
+    reason: NotRequired[str | None]
+
+
+class ResolveInput(TypedDict):
+    """
+    How a branch was resolved by hand.
+    """
+
+    note: str
+
+
+RestReason: TypeAlias = Literal['retry_after', 'hub_fault']
+
+
+class RestView(TypedDict):
+    """
+    An instance to which a node sends nothing for a while, although the instance may be healthy.
+    """
+
+    instance: str
+    reason: RestReason | str
+    until: str
+
+
+class ResumeView(TypedDict):
+    """
+    The result of resuming a cluster.
+    """
+
+    resumed: bool
+    transactions_paused: bool
+
+
+NeverOnItem: TypeAlias = int
+
+
+RetryOnItem: TypeAlias = int
+
+
+class RetryInput(TypedDict):
+    """
+    How failed deliveries are retried. The delay is `uniform(0, min(cap, base·2^n))`.
+    """
+
+    base_ms: NotRequired[int | None]
+    cap_ms: NotRequired[int | None]
+    max_retries: NotRequired[int | None]
+    never_on: NotRequired[list[NeverOnItem]]
+    retry_on: NotRequired[list[RetryOnItem]]
+
+
+class RetryView(TypedDict):
+    """
+    How failed deliveries are retried.
+    """
+
+    base_ms: int
+    cap_ms: int
+    max_retries: NotRequired[int | None]
+    never_on: list[int]
+    retry_on: list[int]
+
+
+class Route(TypedDict):
+    """
+    An instance that may be called.
+    """
+
+    health: HealthView | str
+    id: str
+    url: str
+    weight: int
+
+
+class RoutesView(TypedDict):
+    """
+    The instances that may be called.
+    """
+
+    instances: list[Route]
+    protected: bool
+    service: str
+
+
+class SecretInput(TypedDict):
+    """
+    The next signing secret.
+    """
+
+    signing_secret: NotRequired[str | None]
+
+
+class SecretView(TypedDict):
+    """
+    A new signing secret.
+    """
+
+    previous_valid_until: NotRequired[str | None]
+    revision: int
+    secret: str
+
+
+ServiceMode: TypeAlias = Literal['push', 'pull', 'topic']
+
+
+class ServicePause(TypedDict):
+    """
+    Why deliveries to a service are paused.
+    """
+
+    by: str
+    comment: NotRequired[str | None]
+    reason: PauseReason | str
+    since: str
+
+
+ServiceStatus: TypeAlias = Literal['passing', 'warning', 'critical', 'maintenance']
+
+
+class SessionView(TypedDict):
+    """
+    Who calls, and what they may do.
+    """
+
+    needs_token: bool
+    scopes: list[str]
+    service: NotRequired[str | None]
+    subject: str
+
+
+Severity: TypeAlias = Literal['notice', 'warning', 'critical']
+
+
+class SplitView(TypedDict):
+    """
+    A participant that did not follow the decision.
+    """
+
+    branch: str
+    note: str
+    service: str
+    state: BranchState | str
+
+
+StandView: TypeAlias = Literal['unhealthy', 'healthy']
+
+
+class StandstillView(TypedDict):
+    """
+    A restored cluster that has not been resumed yet.
+    """
+
+    backup_at: str
+
+
+StateView: TypeAlias = Literal['closed', 'open', 'half_open']
+
+
+class SubscriptionInput(TypedDict):
+    """
+    Which publications a subscriber gets. A publication must pass both filters.
+    """
+
+    label: NotRequired[str | None]
+    message_types: NotRequired[list[str]]
+    metadata: NotRequired[dict[str, list[str]]]
+
+
+class SubscriptionView(TypedDict):
+    """
+    The subscription of a service to a topic.
+    """
+
+    label: NotRequired[str | None]
+    message_types: list[str]
+    metadata: dict[str, list[str]]
+    service: str
+
+
+class TopicInput(TypedDict):
+    """
+    A topic to create.
+    """
+
+    label: NotRequired[str | None]
+
+
+class TopicView(TypedDict):
+    """
+    A topic.
+    """
+
+    created_at: str
+    label: NotRequired[str | None]
+    name: str
+    paused: bool
+    subscriptions: list[SubscriptionView]
+
+
+class TransactionInput(TypedDict):
+    """
+    A transaction to begin. Participants and messages may also join later.
+    """
+
+    messages: NotRequired[list[MessageInput]]
+    metadata: NotRequired[dict[str, Any] | None]
+    participants: NotRequired[list[ParticipantInput]]
+    timeout_seconds: NotRequired[int | None]
+
+
+TransactionMode: TypeAlias = Literal['one_shot']
+
+
+TransactionOutcome: TypeAlias = Literal['committed', 'aborted']
+
+
+TransactionStatus: TypeAlias = Literal[
+    'active', 'preparing', 'prepared', 'committing', 'committed', 'aborting', 'aborted'
+]
+
+
+class TransactionsInput(TypedDict):
+    """
+    How a service takes part in transactions.
+    """
+
+    path: NotRequired[str | None]
+
+
+class TransactionsView(TypedDict):
+    """
+    How a service takes part in transactions.
+    """
+
+    path: str
+
+
+class TransferInput(TypedDict):
+    """
+    Which leadership to hand over.
+    """
+
+    group: Group
+    to: NotRequired[int | None]
+
+
+class TransferView(TypedDict):
+    """
+    A leadership that was handed over.
+    """
+
+    group: Group | str
+    leader: int
+
+
+class UpgradeView(TypedDict):
+    """
+    Which versions the nodes may run, and what remains of an upgrade.
+    """
+
+    next_oldest_version: str
+    oldest_version: str
+    outdated_nodes: list[int]
+
+
+Vote: TypeAlias = Literal['prepared', 'read_only', 'no']
+
+
+class VoteView(TypedDict):
+    """
+    One node's vote on the target.
+    """
+
+    at: str
+    cause: NotRequired[CauseView | str | None]
+    counts: CountsView
+    node_id: int
+    since: NotRequired[str | None]
+    stand: StandView | str
+
+
+WaitReason: TypeAlias = Literal[
+    'answer',
+    'transaction',
+    'sender',
+    'cluster_resume',
+    'transactions_resume',
+    'registration',
+    'service_resume',
+    'instance',
+    'circuit_breaker',
+    'retry_after',
+    'hub_fault',
+    'schedule',
+    'retry',
+    'turn',
+    'replay',
+    'ack',
+    'consumer',
+    'ordering_key',
+    'fan_out',
+]
+
+
+class WaitingFor(TypedDict):
+    """
+    What a message waits for.
+    """
+
+    action: NotRequired[str | None]
+    explanation: str
+    reason: WaitReason | str
+    until: NotRequired[str | None]
+
+
+WindowStatus: TypeAlias = Literal['seen', 'unused', 'unreachable', 'unsaid']
+
+
+class WindowView(TypedDict):
+    """
+    One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless
+    `status` is `seen`, only `node_id` and `status` are present.
+    """
+
+    counts: NotRequired[CountsView | None]
+    last_failure_time: NotRequired[str | None]
+    last_success_time: NotRequired[str | None]
+    limit: NotRequired[int | None]
+    node_id: int
+    resting: NotRequired[list[RestView]]
+    since: NotRequired[str | None]
+    status: WindowStatus | str
+    unhealthy: NotRequired[CauseView | str | None]
+
+
+class AcceptedView(TypedDict):
+    """
+    A message that was accepted.
+    """
+
+    created_at: str
+    id: str
+    replayed: NotRequired[bool]
+    status: MessageStatus | str
+
+
+class AttachInput(TypedDict):
+    """
+    Messages that join a transaction.
+    """
+
+    messages: list[MessageInput]
+
+
+class AttachedView(TypedDict):
+    """
+    Messages that joined a transaction.
+    """
+
+    id: str
+    messages: list[AcceptedView]
+    version: int
+
+
+class AttemptView(TypedDict):
+    """
+    One attempt to deliver.
+    """
+
+    duration_ms: int
+    error_class: ErrorClass | str | None
+    http_status: int | None
+    instance: str | None
+    node: int
+    number: int
+    outcome: AttemptOutcome | str
+    response: str | None
+    started_at: str
+
+
+class AuditPage(TypedDict):
+    """
+    Operator actions, newest first.
+    """
+
+    items: list[AuditView]
+    next_cursor: str | None
+
+
+class BatchInput(TypedDict):
+    """
+    Several messages to send.
+    """
+
+    messages: list[MessageInput]
+
+
+class BegunView(TypedDict):
+    """
+    A transaction that was begun.
+    """
+
+    epoch: int
+    expires_at: str | None
+    id: str
+    messages: NotRequired[list[str]]
+    status: TransactionStatus | str
+    version: int
+
+
+class BranchView(TypedDict):
+    """
+    A participant's branch.
+    """
+
+    id: str
+    metadata: NotRequired[dict[str, Any] | None]
+    note: NotRequired[str | None]
+    path: NotRequired[str | None]
+    read_only: bool
+    resolved_by: NotRequired[str | None]
+    service: str
+    state: BranchState | str
+    timeout_ms: NotRequired[int | None]
+    vote: Vote | str | None
+    waiting_for: NotRequired[WaitingFor | None]
+
+
+class BranchVote(TypedDict):
+    """
+    One participant's vote.
+    """
+
+    branch: str
+    reason: NotRequired[str | None]
+    service: str
+    vote: Vote | str | None
+
+
+class BreakerConfigView(BreakerSettings):
+    """
+    When a breaker opens, and for how long.
+    """
+
+    own: bool
+    registered: bool
+
+
+BreakerEvent = TypedDict(
+    'BreakerEvent',
+    {
+        'actor': NotRequired[str | None],
+        'at': str,
+        'by': EventSource | str,
+        'epoch': int,
+        'from': StateView | str,
+        'mode': NotRequired[ModeView | str | None],
+        'node_id': NotRequired[int | None],
+        'objections': NotRequired[int | None],
+        'reason': NotRequired[str | None],
+        'to': StateView | str,
+        'unhealthy': NotRequired[int | None],
+        'why': EventWhy | str,
+    },
+)
+
+
+class BreakerEvents(TypedDict):
+    """
+    The last changes of a breaker, at most 100, newest first.
+    """
+
+    items: list[BreakerEvent]
+
+
+class BreakerView(TypedDict):
+    """
+    A service's breaker.
+    """
+
+    actor: NotRequired[str | None]
+    effective_state: EffectiveState | str
+    epoch: int
+    failure_count: int
+    last_failure_time: NotRequired[str | None]
+    last_success_time: NotRequired[str | None]
+    mode: ModeView | str
+    mode_until: NotRequired[str | None]
+    opened_at: NotRequired[str | None]
+    reason: NotRequired[str | None]
+    retry_at: NotRequired[str | None]
+    service: str
+    state: StateView | str
+    trip_count: int
+
+
+class BreakersWatch(TypedDict):
+    """
+    The breakers that have ever changed and match the filter, at one log index.
+    """
+
+    index: int
+    items: list[BreakerView]
+
+
+class CancelledView(TypedDict):
+    """
+    A message that was cancelled.
+    """
+
+    id: str
+    may_have_arrived: bool
+    status: MessageStatus | str
+
+
+class Check(TypedDict):
+    """
+    One check.
+    """
+
+    detail: str
+    status: CheckStatus | str
+
+
+class DeadLetterFilter(TypedDict):
+    """
+    Parameters of `GET /dead-letters`.
+    """
+
+    error: str
+    reason: DeadReason | str
+    service: str
+
+
+class DeadLetterGroup(TypedDict):
+    """
+    Dead letters for one service that have the same cause.
+    """
+
+    count: int
+    error_message: str | None
+    example: str
+    filter: DeadLetterFilter
+    newest: str
+    oldest: str
+    reason: DeadReason | str
+    service: str
+
+
+class DeadLetterGroups(TypedDict):
+    """
+    Dead letters, grouped.
+    """
+
+    complete: bool
+    items: list[DeadLetterGroup]
+
+
+class DeadLetterView(TypedDict):
+    """
+    A dead letter that was sent again or discarded.
+    """
+
+    id: str
+    status: MessageStatus | str
+
+
+class DecidedView(TypedDict):
+    """
+    How a transaction was decided.
+    """
+
+    id: str
+    not_followed: NotRequired[list[SplitView]]
+    outcome: TransactionOutcome | str
+    phase2: Phase2 | str
+    status: TransactionStatus | str
+
+
+class DeliveryInput(TypedDict):
+    """
+    How messages are delivered.
+    """
+
+    body: NotRequired[BodyFormat | None]
+    headers: NotRequired[dict[str, str]]
+    idempotency_key: NotRequired[KeyForm | None]
+    max_age_s: NotRequired[int | None]
+    max_concurrency: NotRequired[int | None]
+    mode: NotRequired[DeliveryMode | None]
+    path: NotRequired[str | None]
+    rate_per_second: NotRequired[int | None]
+    timeout_ms: NotRequired[int | None]
+
+
+class DeliveryView(TypedDict):
+    """
+    How messages are delivered.
+    """
+
+    body: NotRequired[BodyFormat | str]
+    headers: dict[str, str]
+    idempotency_key: KeyForm | str
+    max_age_s: NotRequired[int | None]
+    max_concurrency: int
+    mode: ServiceMode | str
+    path: str
+    rate_per_second: NotRequired[int | None]
+    timeout_ms: int
+
+
+class EnlistInput(TypedDict):
+    """
+    Participants that join a transaction.
+    """
+
+    participants: list[ParticipantInput]
+
+
+class Finding(TypedDict):
+    """
+    Something that is wrong, or that an operator should know.
+    """
+
+    action: NotRequired[str | None]
+    explanation: str
+    kind: str
+    messages: int
+    node: NotRequired[int | None]
+    service: NotRequired[str | None]
+    severity: Severity | str
+    since: NotRequired[str | None]
+    until: NotRequired[str | None]
+
+
+class Health(TypedDict):
+    """
+    Health of a node.
+    """
+
+    checks: dict[str, Check]
+    leaders: Leaders
+    node_id: int
+    status: CheckStatus | str
+    version: str
+
+
+class HealthCheckInput(TypedDict):
+    """
+    How instances are checked.
+    """
+
+    deregister_after_s: NotRequired[int | None]
+    headers: NotRequired[dict[str, str]]
+    healthy: NotRequired[int | None]
+    interval_s: NotRequired[int | None]
+    kind: NotRequired[HealthCheckKind | None]
+    path: NotRequired[str | None]
+    timeout_s: NotRequired[int | None]
+    unhealthy: NotRequired[int | None]
+
+
+class HealthSummary(TypedDict):
+    """
+    Summary of a service's health.
+    """
+
+    available: int
+    checked: bool
+    mode: ServiceMode | str
+    pause: NotRequired[ServicePause | None]
+    paused: bool
+    protected: bool
+    service: str
+    status: ServiceStatus | str
+    total: int
+
+
+class HealthSummaryPage(TypedDict):
+    """
+    Health of the services, sorted by name.
+    """
+
+    items: list[HealthSummary]
+    next_cursor: str | None
+
+
+class HeldView(TypedDict):
+    """
+    A message that its sender confirmed or discarded.
+    """
+
+    id: str
+    status: MessageStatus | str
+
+
+class InstanceRest(TypedDict):
+    """
+    Why an instance gets no deliveries for a while. To end that, reset the circuit breaker.
+    """
+
+    reason: RestReason | str
+    until: str
+
+
+class JobFilter(TypedDict):
+    """
+    Which messages: those that meet all conditions.
+    """
+
+    created_after: NotRequired[str | None]
+    created_before: NotRequired[str | None]
+    died_after: NotRequired[str | None]
+    died_before: NotRequired[str | None]
+    error_contains: NotRequired[str | None]
+    http_status: NotRequired[int | None]
+    ids: NotRequired[list[str] | None]
+    message_type: NotRequired[str | None]
+    reason: NotRequired[DeadReason | str | None]
+    sender: NotRequired[str | None]
+    service: NotRequired[str | None]
+    status: NotRequired[MessageStatus | str | None]
+
+
+class JobInput(TypedDict):
+    """
+    A job for many messages. The fields are parsed one by one, so that every mistake is reported.
+    """
+
+    action: JobAction
+    dry_run: NotRequired[bool | None]
+    filter: JobFilter
+    rate_per_second: NotRequired[int | None]
+    reason: NotRequired[str | None]
+
+
+class JobView(TypedDict):
+    """
+    A job.
+    """
+
+    action: JobAction | str
+    done: int
+    ended_at: NotRequired[str | None]
+    failed: int
+    filter: JobFilter
+    id: int
+    matched: int | None
+    rate_per_second: int
+    reason: NotRequired[str | None]
+    remaining: int | None
+    skipped: int
+    started_at: str
+    started_by: str
+    status: JobStatus | str
+    stopped_by: NotRequired[str | None]
+    waiting_for: NotRequired[str | None]
+
+
+class LeaseView(TypedDict):
+    """
+    A message after an ack, a nack or an extension of its lease.
+    """
+
+    id: str
+    lease_until: NotRequired[str | None]
+    retry_at: NotRequired[str | None]
+    status: MessageStatus | str
+
+
+class MessageOutcomeView(TypedDict):
+    """
+    What became of a message while its sender waited.
+    """
+
+    created_at: str
+    error_message: NotRequired[str | None]
+    id: str
+    reply: NotRequired[ReplyView | None]
+    status: MessageStatus | str
+
+
+class MessageView(TypedDict):
+    """
+    A message with its current state.
+    """
+
+    attempts: NotRequired[list[AttemptView] | None]
+    content: Any
+    contents_hidden: NotRequired[bool]
+    copies: NotRequired[list[CopyView] | None]
+    created_at: str
+    dead_at: NotRequired[str | None]
+    deliver_at: NotRequired[str | None]
+    error_message: str | None
+    expires_at: NotRequired[str | None]
+    held_back_by: NotRequired[HeldBackBy | str | None]
+    id: str
+    keep_reply: NotRequired[bool]
+    max_retries: NotRequired[int | None]
+    message_type: str
+    metadata: NotRequired[dict[str, Any] | None]
+    ordering_key: NotRequired[str | None]
+    priority: int
+    processed_at: str | None
+    publication_id: NotRequired[str | None]
+    reason: NotRequired[DeadReason | str | None]
+    reply: NotRequired[ReplyView | None]
+    retry_at: NotRequired[str | None]
+    retry_count: int
+    sender_service: str
+    status: MessageStatus | str
+    target_service: str
+    topic: NotRequired[str | None]
+    waiting_for: NotRequired[WaitingFor | None]
+
+
+class NodeView(TypedDict):
+    """
+    A node.
+    """
+
+    applied: dict[str, int]
+    draining: bool
+    id: int
+    live: bool
+    raft_addr: str
+    rest_url: str
+    role: NodeRole | str
+    tls: Encryption | str | None
+    troubles: dict[str, Check]
+    version: str
+
+
+class OutcomeView(TypedDict):
+    """
+    The outcome, for a participant that asks for it.
+    """
+
+    decided_at: NotRequired[str | None]
+    decision_index: NotRequired[int | None]
+    id: str
+    outcome: TransactionOutcome | str | None
+    status: TransactionStatus | str
+
+
+class OverviewView(TypedDict):
+    """
+    The whole hub at a glance.
+    """
+
+    findings: list[Finding]
+    findings_total: int
+    messages: NotRequired[MessageCounts | None]
+    minutes: list[MinuteView]
+    services: int
+
+
+class ParticipantAnswer(TypedDict):
+    """
+    What a participant answers.
+    """
+
+    reason: NotRequired[str | None]
+    state: NotRequired[ParticipantState | str | None]
+
+
+class ParticipantCall(TypedDict):
+    """
+    What the hub asks of a participant.
+    """
+
+    branch: str
+    metadata: dict[str, Any]
+    own_metadata: NotRequired[dict[str, Any]]
+    phase: ParticipantPhase | str
+    transaction_id: str
+
+
+class PreparedView(TypedDict):
+    """
+    All participants voted yes.
+    """
+
+    expires_at: str | None
+    id: str
+    prepared: bool
+    status: TransactionStatus | str
+
+
+Problem = TypedDict(
+    'Problem',
+    {
+        'bound': NotRequired[BacklogBound | str | None],
+        'code': str,
+        'cure': NotRequired[str | None],
+        'detail': str,
+        'errors': NotRequired[list[FieldProblem]],
+        'instance': NotRequired[str | None],
+        'message_id': NotRequired[str | None],
+        'message_ids': NotRequired[list[str | None] | None],
+        'message_status': NotRequired[MessageStatus | str | None],
+        'outcome': NotRequired[RequestOutcome | str | None],
+        'prepared': NotRequired[bool | None],
+        'results': NotRequired[list[dict[str, Any]] | None],
+        'retry_after_ms': NotRequired[int | None],
+        'status': int,
+        'title': str,
+        'trace_id': NotRequired[str | None],
+        'transaction_id': NotRequired[str | None],
+        'transaction_status': NotRequired[TransactionStatus | str | None],
+        'type': str,
+        'violated-policies': NotRequired[list[str]],
+        'votes': NotRequired[list[BranchVote]],
+    },
+)
+
+
+class ReceivedBatch(TypedDict):
+    """
+    The messages that a consumer has received.
+    """
+
+    messages: list[ReceivedMessage]
+
+
+class RegistrationInput(TypedDict):
+    """
+    A service to register, or to update. `{"name", "url"}` is enough.
+    """
+
+    breaker: NotRequired[BreakerInput | None]
+    delivery: NotRequired[DeliveryInput | None]
+    health_check: NotRequired[HealthCheckInput | None]
+    instances: NotRequired[list[InstanceInput]]
+    label: NotRequired[str | None]
+    message_types: NotRequired[list[str]]
+    metadata: NotRequired[dict[str, Any] | None]
+    name: str
+    retry: NotRequired[RetryInput | None]
+    signing_secret: NotRequired[str | None]
+    tags: NotRequired[list[str]]
+    transactions: NotRequired[TransactionsInput | None]
+    url: NotRequired[str | None]
+    version: NotRequired[str | None]
+
+
+class ServiceView(TypedDict):
+    """
+    A service.
+    """
+
+    breaker: NotRequired[BreakerSettings | None]
+    created_at: str
+    delivery: DeliveryView
+    health_check: HealthCheckView
+    instances: list[InstanceView]
+    label: NotRequired[str | None]
+    message_types: list[str]
+    metadata: NotRequired[dict[str, Any] | None]
+    name: str
+    pause: NotRequired[ServicePause | None]
+    paused: bool
+    protected: bool
+    retry: RetryView
+    revision: int
+    status: ServiceStatus | str
+    tags: list[str]
+    transactions: TransactionsView
+    updated_at: str
+    version: NotRequired[str | None]
+
+
+class ServicesWatch(TypedDict):
+    """
+    The services that match the filter, at one log index.
+    """
+
+    index: int
+    items: list[ServiceView]
+
+
+class StepView(TypedDict):
+    """
+    One step of a transaction.
+    """
+
+    at: str
+    reason: NotRequired[str | None]
+    status: TransactionStatus | str
+
+
+class TestView(TypedDict):
+    """
+    The result of a test message.
+    """
+
+    attempt: NotRequired[AttemptView | None]
+    error: NotRequired[str | None]
+    message_id: str
+    status: MessageStatus | str
+
+
+class TopicPage(TypedDict):
+    """
+    A page of topics, sorted by name.
+    """
+
+    items: list[TopicView]
+    next_cursor: str | None
+
+
+class TransactionItem(TypedDict):
+    """
+    A transaction in a list.
+    """
+
+    created_at: str
+    expires_at: str | None
+    id: str
+    messages: int
+    outcome: TransactionOutcome | str | None
+    owner: str
+    participants: list[str]
+    status: TransactionStatus | str
+    stuck: list[str]
+
+
+class TransactionPage(TypedDict):
+    """
+    A page of transactions, oldest first.
+    """
+
+    items: list[TransactionItem]
+    next_cursor: str | None
+    pause: NotRequired[PauseView | None]
+
+
+class TransactionView(TypedDict):
+    """
+    A transaction, with its history.
+    """
+
+    epoch: int
+    expires_at: str | None
+    id: str
+    messages: list[str]
+    metadata: NotRequired[dict[str, Any] | None]
+    outcome: TransactionOutcome | str | None
+    owner: str
+    participants: list[BranchView]
+    status: TransactionStatus | str
+    timeline: list[StepView]
+    timeout_seconds: int
+    version: int
+
+
+AckBatchItem: TypeAlias = LeaseView | Problem
+
+
+class AckBatchView(TypedDict):
+    """
+    The result of a batch of acks.
+    """
+
+    results: list[AckBatchItem]
+
+
+BatchItem: TypeAlias = AcceptedView | Problem
+
+
+class BatchView(TypedDict):
+    """
+    The result of a batch.
+    """
+
+    results: list[BatchItem]
+
+
+class BreakerDetail(BreakerView):
+    """
+    A service's breaker with the evidence behind its state.
+    """
+
+    backlog: NotRequired[BreakerBacklog | None]
+    config: BreakerConfigView
+    decide_at: NotRequired[str | None]
+    live_failure_count: int
+    probe: NotRequired[ProbeView | None]
+    successes: int
+    votes: list[VoteView]
+    windows: list[WindowView]
+
+
+class BreakerPage(TypedDict):
+    """
+    Breakers, by service.
+    """
+
+    items: list[BreakerView]
+    next_cursor: str | None
+
+
+class ClusterView(TypedDict):
+    """
+    The cluster, as one node knows it.
+    """
+
+    cluster_id: str | None
+    generation: int
+    groups: GroupsView
+    node_id: int
+    nodes: list[NodeView]
+    standstill: NotRequired[StandstillView | None]
+    upgrade: UpgradeView
+
+
+class InstanceHealth(TypedDict):
+    """
+    Health of an instance.
+    """
+
+    checked_by: NotRequired[int | None]
+    health: HealthView | str
+    health_since: str
+    id: str
+    last_check: NotRequired[InstanceCheck | None]
+    last_check_missing: NotRequired[str | None]
+    maintenance: bool
+    resting: NotRequired[InstanceRest | None]
+    url: str
+
+
+class JobPage(TypedDict):
+    """
+    Jobs, the newest first.
+    """
+
+    items: list[JobView]
+
+
+class JobPreview(TypedDict):
+    """
+    What a job would take now.
+    """
+
+    matched: int
+    more: bool
+    newest: list[MessageView]
+
+
+class MessagePage(TypedDict):
+    """
+    A page of messages, newest first, without their attempts.
+    """
+
+    items: list[MessageView]
+    next_cursor: str | None
+
+
+class RegisteredView(TypedDict):
+    """
+    A service that was registered or updated.
+    """
+
+    revision: int
+    secret: NotRequired[str | None]
+    service: ServiceView
+
+
+class ServiceHealth(TypedDict):
+    """
+    Health of a service and each of its instances.
+    """
+
+    instances: list[InstanceHealth]
+    pause: NotRequired[ServicePause | None]
+    paused: bool
+    protected: bool
+    service: str
+    status: ServiceStatus | str
+
+
+class ServicePage(TypedDict):
+    """
+    A page of services, sorted by name.
+    """
+
+    items: list[ServiceView]
+    next_cursor: str | None

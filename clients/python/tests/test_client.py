@@ -1,0 +1,116 @@
+"""The clients against a real node."""
+
+import asyncio
+import socket
+import time
+
+import pytest
+
+from message_hub import AsyncHub, Hub, MemoryInbox, NotAcceptedError, Receiver, ReplyTimeoutError
+
+
+@pytest.fixture
+def hub(hub_server):
+    with Hub("shop") as hub:
+        hub.register(delivery={"mode": "pull"})
+        yield hub
+
+
+def test_a_refusal_has_its_code_fields_and_cure(hub):
+    with pytest.raises(NotAcceptedError, match="orderingkey") as failure:
+        hub.send("shop", "t", 1, priority=10, orderingkey="a")
+    assert failure.value.code == "HUB-1003"
+    assert {error["pointer"] for error in failure.value.errors} == {"/priority", "/orderingkey"}
+    assert "Correct every field" in failure.value.cure
+
+
+def test_a_hub_that_is_down_has_certainly_not_accepted():
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        with pytest.raises(NotAcceptedError, match="Check that the hub runs"):
+            Hub("shop", url=f"127.0.0.1:{unused.getsockname()[1]}", timeout=0.5).send("shop", "t", 1)
+
+
+def test_a_key_names_one_message_whatever_the_order_of_the_options(hub):
+    first = hub.send("shop", "t", 1, idempotency_key="Größe 7", priority=1, ttl_seconds=60)
+    assert hub.send("shop", "t", 1, ttl_seconds=60, priority=1, idempotency_key="Größe 7") == first
+
+
+def test_a_request_without_a_reply_in_time_stays_open(hub, hub_server):
+    with pytest.raises(ReplyTimeoutError) as failure:
+        hub.request("shop", "t", 1, timeout=3)
+    assert hub.call("GET", f"/messages/{failure.value.message_id}")["status"] == "pending"
+    with pytest.raises(TimeoutError, match="shop"):
+        hub_server.wait_until_idle(0.1)
+
+
+def test_a_block_that_fails_or_is_misused_sends_nothing(hub):
+    with pytest.raises(KeyError), hub.transaction() as transaction:
+        transaction.send("shop", "t", 1)
+        raise KeyError
+    with pytest.raises(RuntimeError, match="nothing was sent"), hub.outbox() as outbox:
+        outbox.send("shop", "t", 1)
+    with pytest.raises(RuntimeError, match="too late"):
+        outbox.send("shop", "t", 2)
+    assert hub.call("GET", "/messages")["items"] == []
+
+
+def test_a_consumer_of_an_unregistered_service_fails(hub_server):
+    receiver = Receiver()
+    receiver.on("*")(print)
+    with pytest.raises(NotAcceptedError, match="HUB-1301"):
+        hub_server.client("nobody").consume(receiver)
+
+
+def test_heartbeats_register_an_instance_again_that_was_removed(hub):
+    registered = hub.register("HTTP://127.0.0.1:80/hub/", health_check={"kind": "ttl", "interval_s": 1})
+    hub.call("DELETE", f"/services/shop/instances/{registered['service']['instances'][0]['id']}")
+    deadline = time.monotonic() + 60
+    while not hub.call("GET", "/services/shop")["instances"]:
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def test_the_async_client_sends_in_every_way(hub_server):
+    seen = []
+    receiver = Receiver()
+
+    @receiver.on("*")
+    async def record(message):
+        seen.append(message.type)
+        return message.content
+
+    async def main():
+        async with AsyncHub("shop") as hub:
+            await hub.register(delivery={"mode": "pull"})
+            await hub.create_topic("orders")
+            await hub.subscribe("orders", message_types=["pub*"])
+            consumer = asyncio.create_task(hub.consume(receiver))
+            await hub.send("shop", "sent", None)
+            await hub.publish("orders", "published", None)
+            await hub.publish("orders", "filtered", None)
+            async with hub.transaction() as transaction:
+                transaction.send("shop", "committed", None)
+            async with hub.outbox() as outbox:
+                outbox.send("shop", "held", None)
+                assert len(await outbox.hold()) == 1
+            assert await hub.request("shop", "requested", 7) == 7
+            await asyncio.to_thread(hub_server.wait_until_idle)
+            consumer.cancel()
+            await asyncio.wait([consumer])
+
+    asyncio.run(main())
+    assert sorted(seen) == ["committed", "held", "published", "requested", "sent"]
+
+
+@pytest.mark.parametrize("secret", [None, "", "short", "not-base64-but-long-enough-to-be-a-secret"])
+def test_a_receiver_serves_nothing_without_a_valid_secret(secret):
+    with pytest.raises(ValueError, match="signing secret"):
+        Receiver(secret=secret).asgi()
+
+
+def test_a_full_inbox_forgets_its_oldest_message():
+    inbox = MemoryInbox(2)
+    for name in "abc":
+        inbox.set(name, "1")
+    assert [inbox.get(name) for name in "abc"] == [None, "1", "1"]

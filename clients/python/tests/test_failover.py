@@ -1,0 +1,64 @@
+"""Retries and errors, without a network."""
+
+import pickle
+
+import httpx
+import pytest
+
+from message_hub import NotAcceptedError, RolledBackError, UnknownOutcomeError
+from message_hub._calls import Call
+from message_hub._config import Config
+from message_hub._failover import Failover
+
+
+def start(url="a,b"):
+    return Failover(Config.load(url, "token", 600, None), Call("POST", "/messages", {"n": 1}, "key"))
+
+
+def problem(status, code="HUB-1000", **fields):
+    return httpx.Response(status, json={"status": status, "code": code, "detail": "why", **fields})
+
+
+def test_each_node_gets_the_same_request_and_a_round_ends_with_the_longest_retry_after():
+    failover = start()
+    first = failover.request()
+    assert failover.on_response(httpx.Response(429, headers={"Retry-After": "7"})) == 0
+    second = failover.request()
+    assert failover.on_response(problem(503, retry_after_ms=1000)) == 7
+    assert [request.url.host for request in (first, second, failover.request())] == ["a", "b", "a"]
+    assert (first.content, first.headers["idempotency-key"]) == (
+        second.content,
+        second.headers["idempotency-key"],
+    )
+
+
+def test_a_retry_after_beyond_the_timeout_fails_at_once():
+    with pytest.raises(NotAcceptedError):
+        start("a").on_response(problem(429, retry_after_ms=601_000))
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "expected"),
+    [
+        (httpx.ConnectError("refused"), problem(401), NotAcceptedError),
+        (problem(503), problem(401), NotAcceptedError),
+        (problem(429), httpx.Response(200, html="<p>sign in"), NotAcceptedError),
+        (httpx.ReadTimeout(""), problem(401), UnknownOutcomeError),
+        (problem(504), problem(401), UnknownOutcomeError),
+        (problem(409, "HUB-1205"), problem(401), UnknownOutcomeError),
+        (httpx.Response(503, text="from a proxy"), problem(401), UnknownOutcomeError),
+        (problem(504), problem(409, "HUB-1612"), RolledBackError),
+    ],
+)
+def test_an_error_says_whether_any_attempt_may_have_succeeded(first, last, expected):
+    failover = start()
+    (failover.on_error if isinstance(first, Exception) else failover.on_response)(first)
+    with pytest.raises(expected) as failure:
+        failover.on_response(last)
+    assert vars(pickle.loads(pickle.dumps(failure.value))) == vars(failure.value)
+
+
+def test_addresses_and_tokens_work_as_people_paste_them():
+    config = Config.load('"hub-1:8200/, https://user:password@hub-2/api/v1"\r\n', "'Bearer abc'\n", 1, None)
+    assert config.urls == ["http://hub-1:8200", "https://hub-2"]
+    assert config.authorization() == {"Authorization": "Bearer abc"}
