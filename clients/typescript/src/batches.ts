@@ -1,0 +1,96 @@
+/** Messages that a callback collects, to send them with a local or a distributed transaction. */
+
+import { NotAcceptedError } from "./errors.js";
+import { toInput, type MessageOptions } from "./message.js";
+import type { Schemas } from "./schema.js";
+import { path, type Transport } from "./transport.js";
+
+/** Only the local commit lies between the hold and the confirmation, so the hub can ask soon. */
+const CHECK_BACK = { check: { path: "/outbox/check" }, check_after_seconds: 10 };
+
+abstract class Batch {
+  protected readonly messages: object[] = [];
+  protected isClosed = false;
+
+  constructor(private readonly sender: string) {}
+
+  /** Adds a message to a service. */
+  send(target: string, type: string, content: unknown, options: MessageOptions = {}): void {
+    this.add(this.messages, toInput(this.sender, { target_service: target }, type, content, options));
+  }
+
+  /** Adds a message to a topic. */
+  publish(topic: string, type: string, content: unknown, options: MessageOptions = {}): void {
+    this.add(this.messages, toInput(this.sender, { topic }, type, content, options));
+  }
+
+  protected add(items: object[], item: object): void {
+    this.requireOpen();
+    // A copy, because the caller may change its objects afterwards.
+    items.push(JSON.parse(JSON.stringify(item)) as object);
+  }
+
+  protected requireOpen(): void {
+    if (this.isClosed) throw new Error("too late: this batch has gone to the hub");
+  }
+}
+
+/** The participants and messages of a distributed transaction. */
+export class Transaction extends Batch {
+  readonly #participants: object[] = [];
+
+  /** Adds a participant, which gets `metadata` as `ownMetadata`. A service that takes part twice needs `branch` names. */
+  enlist(service: string, metadata?: object, { branch }: { branch?: string } = {}): void {
+    this.add(this.#participants, { service, id: branch, metadata });
+  }
+
+  /** @internal */
+  close(): object {
+    this.isClosed = true;
+    return { participants: this.#participants, messages: this.messages };
+  }
+}
+
+/** Messages that are delivered if, and only if, a local transaction commits. */
+export class Outbox extends Batch {
+  #ids: string[] = [];
+
+  constructor(
+    sender: string,
+    private readonly transport: Transport,
+  ) {
+    super(sender);
+  }
+
+  /** Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit. */
+  async hold(): Promise<string[]> {
+    this.requireOpen();
+    this.isClosed = true;
+    if (this.messages.length === 0) return [];
+    const body = { messages: this.messages.map((message) => ({ ...message, ...CHECK_BACK })) };
+    const { results } = await this.transport.run<{ results: Schemas["AcceptedView"][] }>(
+      "POST",
+      "/messages/batch?hold=true&atomic=true",
+      { body },
+    );
+    const ended = results.find(({ status }) => status !== "held");
+    if (ended) throw new NotAcceptedError(`an earlier message with this idempotency key is ${ended.status}`);
+    this.#ids = results.map(({ id }) => id);
+    return [...this.#ids];
+  }
+
+  /** @internal */
+  async confirm(): Promise<void> {
+    this.isClosed = true;
+    if (this.#ids.length < this.messages.length) {
+      throw new Error(
+        "nothing was sent: pass the outbox to `database.transaction` and await it, or call `hold`",
+      );
+    }
+    try {
+      for (const id of this.#ids) await this.transport.run("POST", path("messages", id, "confirm"));
+    } catch (error) {
+      this.transport.logger.warn(`committed messages stay held until the hub's check-back: ${String(error)}`);
+    }
+  }
+}

@@ -1,0 +1,145 @@
+/** The client. */
+
+import { Outbox, Transaction } from "./batches.js";
+import { inRange, refuseUnknown, type ClientOptions } from "./config.js";
+import { Consumer, type ConsumeOptions } from "./consumer.js";
+import { startHeartbeats } from "./heartbeats.js";
+import { toInput, type MessageOptions, type Recipient } from "./message.js";
+import type { Receiver } from "./receiver.js";
+import { awaitReply } from "./replies.js";
+import type { Schemas } from "./schema.js";
+import { DAY_MS } from "./timers.js";
+import { path, Transport, type Call } from "./transport.js";
+
+export interface CallOptions {
+  /** Makes a repeat of the call take effect once, even from another process. Default: a new key. */
+  idempotencyKey?: string;
+  /** Stops the wait for the hub. The error says whether the call may have taken effect. */
+  signal?: AbortSignal;
+}
+
+/** The settings of a service, as the REST API and a manifest name them. */
+export type Registration = Omit<Schemas["RegistrationInput"], "name">;
+
+/** A client that acts as one service. Each call fails over between the nodes, and retries until its timeout. */
+export class Hub {
+  readonly service: string;
+  readonly #transport: Transport;
+  #heartbeats: AbortController | undefined;
+
+  constructor({ service, ...options }: ClientOptions) {
+    if (!service) throw new TypeError('name your service: new Hub({ service: "shop" })');
+    this.service = service;
+    this.#transport = new Transport(options);
+  }
+
+  /** Sends a message to a service. Resolves to its id once it is durable. */
+  async send(
+    target: string,
+    type: string,
+    content: unknown,
+    options: MessageOptions & CallOptions = {},
+  ): Promise<string> {
+    const call = this.#sendCall({ target_service: target }, type, content, options);
+    return (await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call)).id;
+  }
+
+  /** Sends a message to each subscriber of a topic. Resolves to its id once it is durable. */
+  async publish(
+    topic: string,
+    type: string,
+    content: unknown,
+    options: MessageOptions & CallOptions = {},
+  ): Promise<string> {
+    const call = this.#sendCall({ topic }, type, content, options);
+    return (await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call)).id;
+  }
+
+  /** Sends a message, and resolves to what its handler returns. Throws `ReplyError` without such a reply. */
+  async request<Reply = unknown>(
+    target: string,
+    type: string,
+    content: unknown,
+    { timeoutMs = 30_000, ...options }: MessageOptions & CallOptions & { timeoutMs?: number } = {},
+  ): Promise<Reply> {
+    const call = this.#sendCall({ target_service: target }, type, content, options);
+    return (await awaitReply(this.#transport, call, inRange("timeoutMs", timeoutMs, 1, DAY_MS))) as Reply;
+  }
+
+  /** Registers this service. With `url` and a health check of the kind `ttl`, heartbeats run until `close`. */
+  async register(registration: Registration): Promise<Schemas["RegisteredView"]> {
+    const register = () =>
+      this.call<Schemas["RegisteredView"]>("POST", "/services/register", {
+        ...registration,
+        name: this.service,
+      });
+    const registered = await register();
+    if (registration.url && registered.service.health_check.kind === "ttl") {
+      this.close();
+      this.#heartbeats = startHeartbeats(this.#transport, registered.service, registration.url, register);
+    }
+    return registered;
+  }
+
+  /** Creates a topic, unless it exists. */
+  async createTopic(topic: string): Promise<void> {
+    await this.call("PUT", path("topics", topic));
+  }
+
+  /** Subscribes this service to a topic, or replaces its filters. */
+  async subscribe(topic: string, filters: Schemas["SubscriptionInput"] = {}): Promise<void> {
+    await this.call("PUT", path("topics", topic, "subscriptions", this.service), filters);
+  }
+
+  /** Pulls this service's messages and runs their handlers. Resolves after the shutdown. */
+  async consume(receiver: Receiver, options: ConsumeOptions = {}): Promise<void> {
+    await new Consumer(this.#transport, this.service, receiver.handlers, options).run();
+  }
+
+  /** Runs `work`, whose messages are delivered if, and only if, its local transaction commits. */
+  async outbox<T>(work: (outbox: Outbox) => Promise<T>): Promise<T> {
+    const outbox = new Outbox(this.service, this.#transport);
+    // After an error, the commit may still have happened. Only the check-back can tell.
+    const result = await work(outbox);
+    await outbox.confirm();
+    return result;
+  }
+
+  /** Commits at all participants that `build` enlists, or throws `RolledBackError`. */
+  async transaction(
+    build: (transaction: Transaction) => void | Promise<void>,
+    { metadata, idempotencyKey, signal, ...rest }: CallOptions & { metadata?: object } = {},
+  ): Promise<Schemas["DecidedView"]> {
+    refuseUnknown(rest);
+    const transaction = new Transaction(this.service);
+    await build(transaction);
+    // The hub collects votes for up to ten seconds.
+    const call = { body: { ...transaction.close(), metadata }, idempotencyKey, signal, waitMs: 10_000 };
+    return this.#transport.run("POST", "/transactions?mode=one_shot", call);
+  }
+
+  /** Makes any call below `/api/v1`. `Schemas` describes the bodies. */
+  async call<T = unknown>(
+    method: string,
+    target: string,
+    body?: unknown,
+    { idempotencyKey, signal, ...rest }: CallOptions = {},
+  ): Promise<T> {
+    refuseUnknown(rest);
+    return this.#transport.run(method.toUpperCase(), target, { body, idempotencyKey, signal });
+  }
+
+  /** Stops the heartbeats. */
+  close(): void {
+    this.#heartbeats?.abort();
+  }
+
+  #sendCall(
+    recipient: Recipient,
+    type: string,
+    content: unknown,
+    { idempotencyKey, signal, ...options }: MessageOptions & CallOptions,
+  ): Call {
+    return { body: toInput(this.service, recipient, type, content, options), idempotencyKey, signal };
+  }
+}

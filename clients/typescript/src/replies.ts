@@ -1,0 +1,38 @@
+/** Waits for the reply to a message. */
+
+import { ReplyError, ReplyTimeoutError } from "./errors.js";
+import type { Schemas } from "./schema.js";
+import { newKey, type Call, type Transport } from "./transport.js";
+
+type Outcome = Schemas["MessageOutcomeView"];
+
+const MAX_WAIT_SECONDS = 60;
+/** Time for the hub to store a request, before it begins to wait for the reply. */
+const ACCEPT_MS = 3000;
+
+/** Repeats a send until its message has ended, because the hub waits for only a minute at a time. */
+export async function awaitReply(transport: Transport, send: Call, timeoutMs: number): Promise<unknown> {
+  const idempotencyKey = send.idempotencyKey ?? newKey();
+  const deadline = performance.now() + timeoutMs;
+  let outcome: Outcome | undefined;
+  do {
+    const leftMs = deadline - performance.now();
+    if (outcome && leftMs <= 0) throw new ReplyTimeoutError(outcome);
+    const wait = Math.min(Math.ceil(leftMs / 1000), MAX_WAIT_SECONDS);
+    const call = { ...send, idempotencyKey, waitMs: wait * 1000, timeoutMs: leftMs + ACCEPT_MS };
+    try {
+      outcome = await transport.run<Outcome>("POST", `/messages?wait=${wait}`, call);
+    } catch (cause) {
+      throw outcome ? new ReplyTimeoutError(outcome, { cause }) : cause;
+    }
+  } while (["pending", "delivering", "retrying"].includes(outcome.status));
+
+  const body = outcome.reply?.body;
+  if (outcome.status !== "delivered") {
+    const cause = body ? JSON.stringify(body) : (outcome.error_message ?? "no attempt succeeded");
+    throw new ReplyError(`the request ended as ${outcome.status}: ${cause}`, outcome);
+  }
+  if (body === undefined)
+    throw new ReplyError("the request was delivered, but its reply was cut off or over 64 KiB", outcome);
+  return body === "" ? null : body;
+}

@@ -1,0 +1,3232 @@
+/** The bodies of the REST API. Generated from api/openapi.json: do not edit. */
+
+export type Schemas = components["schemas"];
+
+export type paths = Record<string, never>;
+export type webhooks = Record<string, never>;
+export interface components {
+  schemas: {
+    /** @description A message that was accepted. */
+    AcceptedView: {
+      /**
+       * Format: date-time
+       * @description When it was accepted.
+       */
+      created_at: string;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description True when an earlier request with the same key had sent it. */
+      replayed?: boolean;
+      /**
+       * @description Its state: `pending` or `held` for a new message, and the present one for a repeat.
+       * @example pending
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /**
+     * @description Several messages whose work is done.
+     * @example {
+     *       "ids": [
+     *         "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"
+     *       ]
+     *     }
+     */
+    AckBatchInput: {
+      /** @description Their ids. */
+      ids: string[];
+    };
+    /** @description The result for one message of a batch of acks: delivered, or its problem. */
+    AckBatchItem: components["schemas"]["LeaseView"] | components["schemas"]["Problem"];
+    /** @description The result of a batch of acks. */
+    AckBatchView: {
+      /** @description One result for each id, in the order of the request. */
+      results: components["schemas"]["AckBatchItem"][];
+    };
+    /**
+     * @description The result of the work on a message.
+     * @example {
+     *       "reply": {
+     *         "pages": 12
+     *       }
+     *     }
+     */
+    AckInput: {
+      /** @description Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`. */
+      reply?: unknown;
+    };
+    /**
+     * @description Messages that join a transaction.
+     * @example {
+     *       "messages": [
+     *         {
+     *           "content": {
+     *             "text": "hello"
+     *           },
+     *           "message_type": "greeting",
+     *           "target_service": "demo"
+     *         }
+     *       ]
+     *     }
+     */
+    AttachInput: {
+      /** @description As for `POST /messages`; at most 1,000 belong to one transaction. The whole request has at most 4 MiB. */
+      messages: components["schemas"]["MessageInput"][];
+    };
+    /** @description Messages that joined a transaction. */
+    AttachedView: {
+      /**
+       * Format: uuid
+       * @description The transaction.
+       */
+      id: string;
+      /** @description The messages, in the order of the request. */
+      messages: components["schemas"]["AcceptedView"][];
+      /**
+       * Format: int64
+       * @description Its version now.
+       */
+      version: number;
+    };
+    /**
+     * @description How an attempt to deliver ended.
+     * @enum {string}
+     */
+    AttemptOutcome: "delivered" | "failed" | "rejected" | "not_sent" | "no_answer" | "hub_fault";
+    /** @description One attempt to deliver. */
+    AttemptView: {
+      /**
+       * Format: int32
+       * @description How long it took, in milliseconds.
+       */
+      duration_ms: number;
+      /**
+       * @description The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it;
+       *     `reply_cut` if the reply was too long, incomplete or not text.
+       */
+      error_class: components["schemas"]["ErrorClass"] | string | null;
+      /**
+       * Format: int32
+       * @description The HTTP status, if the target answered.
+       */
+      http_status: number | null;
+      /** @description The instance it went to. */
+      instance: string | null;
+      /**
+       * Format: int64
+       * @description The node that made it; 0 for a consumer that has pulled or deferred the message.
+       */
+      node: number;
+      /**
+       * Format: int32
+       * @description Counted from 1.
+       */
+      number: number;
+      /**
+       * @description `delivered`, `failed`, `rejected`, `not_sent`, `no_answer` or `hub_fault`.
+       * @example delivered
+       */
+      outcome: components["schemas"]["AttemptOutcome"] | string;
+      /** @description First KiB of the answer's body, or all of a reply. */
+      response: string | null;
+      /**
+       * Format: date-time
+       * @description When it started.
+       */
+      started_at: string;
+    };
+    /** @description Operator actions, newest first. */
+    AuditPage: {
+      /** @description The actions. */
+      items: components["schemas"]["AuditView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /** @description One action by an operator. */
+    AuditView: {
+      /**
+       * @description The action.
+       * @example breaker.force_open
+       */
+      action: string;
+      /** @description Who: the subject of the token. */
+      actor: string;
+      /**
+       * Format: date-time
+       * @description When it happened.
+       */
+      at: string;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description Why, in the operator's words. */
+      reason?: string | null;
+      /**
+       * @description The affected service, message or node.
+       * @example inventory
+       */
+      target: string;
+    };
+    /**
+     * @description The limit of a backlog.
+     * @enum {string}
+     */
+    BacklogBound: "count" | "bytes" | "age";
+    /** @description The backlog of a service, from counters. */
+    BacklogView: {
+      /**
+       * Format: int64
+       * @description Messages accepted since the store was created.
+       */
+      accepted_total: number;
+      /**
+       * Format: int64
+       * @description Bytes of their contents and metadata.
+       */
+      bytes: number;
+      /**
+       * Format: int64
+       * @description Current number of dead letters.
+       */
+      dead_letters: number;
+      /**
+       * Format: int64
+       * @description Messages delivered since the store was created.
+       */
+      delivered_total: number;
+      /**
+       * Format: int64
+       * @description Open messages: waiting, retrying or being delivered.
+       */
+      depth: number;
+      /**
+       * Format: int64
+       * @description Open messages that are being delivered.
+       */
+      in_flight: number;
+      /**
+       * Format: date-time
+       * @description When the oldest open message was accepted.
+       */
+      oldest?: string | null;
+      /**
+       * Format: double
+       * @description Age of the oldest open message, in seconds; 0 if there is none.
+       */
+      oldest_age_s: number;
+      /** @description The service. */
+      service: string;
+    };
+    /**
+     * @description Several messages to send.
+     * @example {
+     *       "messages": [
+     *         {
+     *           "content": {
+     *             "text": "hello"
+     *           },
+     *           "message_type": "greeting",
+     *           "target_service": "demo"
+     *         }
+     *       ]
+     *     }
+     */
+    BatchInput: {
+      /** @description The messages; by default at most 1,000 and 16 MiB. */
+      messages: components["schemas"]["MessageInput"][];
+    };
+    /** @description The result for one message of a batch: accepted, or its problem. */
+    BatchItem: components["schemas"]["AcceptedView"] | components["schemas"]["Problem"];
+    /** @description The result of a batch. */
+    BatchView: {
+      /** @description One result for each message, in the order of the request. */
+      results: components["schemas"]["BatchItem"][];
+    };
+    /** @description A transaction that was begun. */
+    BegunView: {
+      /**
+       * Format: int64
+       * @description The term of its last change.
+       */
+      epoch: number;
+      /**
+       * Format: date-time
+       * @description When it times out and is rolled back; null once it is decided.
+       */
+      expires_at: string | null;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description Messages that are delivered only if it commits. */
+      messages?: string[];
+      /**
+       * @description Its current state.
+       * @example active
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+      /**
+       * Format: int64
+       * @description Rises when participants or messages join; also sent as `ETag`.
+       */
+      version: number;
+    };
+    /**
+     * @description What the body of a pushed message holds.
+     * @enum {string}
+     */
+    BodyFormat: "envelope" | "content";
+    /**
+     * @description Whether a participant has followed the decision.
+     * @enum {string}
+     */
+    BranchState: "open" | "done" | "stuck" | "heuristic" | "resolved";
+    /** @description A participant's branch. */
+    BranchView: {
+      /** @description Unique within the transaction. */
+      id: string;
+      /** @description Metadata for it alone, as sent. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description Why it voted no, is stuck, or ended against the decision. */
+      note?: string | null;
+      /** @description Overrides the path that the service registered. */
+      path?: string | null;
+      /** @description Whether it only reads. It then gets no further calls after its vote. */
+      read_only: boolean;
+      /** @description The operator who resolved it. */
+      resolved_by?: string | null;
+      /** @description The service. */
+      service: string;
+      /**
+       * @description Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it,
+       *     slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand).
+       * @example done
+       */
+      state: components["schemas"]["BranchState"] | string;
+      /**
+       * Format: int32
+       * @description Timeout of one call, in milliseconds.
+       */
+      timeout_ms?: number | null;
+      /**
+       * @description `prepared`, `read_only` or `no`; null until the cluster has recorded the vote.
+       * @example prepared
+       */
+      vote: components["schemas"]["Vote"] | string | null;
+      waiting_for?: components["schemas"]["WaitingFor"] | null;
+    };
+    /** @description One participant's vote. */
+    BranchVote: {
+      /** @description Its branch. */
+      branch: string;
+      /** @description Why not: in the participant's words, or why it could not be asked. */
+      reason?: string | null;
+      /** @description The service. */
+      service: string;
+      /**
+       * @description `prepared`, `read_only` or `no`; null if the cluster does not know.
+       * @example no
+       */
+      vote: components["schemas"]["Vote"] | string | null;
+    };
+    /** @description The messages for the target, from counters that may lag slightly. */
+    BreakerBacklog: {
+      /**
+       * Format: int64
+       * @description Messages being delivered.
+       */
+      in_flight: number;
+      /**
+       * Format: date-time
+       * @description When the oldest of these messages was accepted.
+       */
+      oldest?: string | null;
+      /**
+       * Format: int64
+       * @description Messages that wait. Behind an open breaker they use up no attempts.
+       */
+      waiting: number;
+    };
+    /**
+     * @description The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the
+     *     service's own settings.
+     * @example {
+     *       "failure_threshold": 3,
+     *       "slow_ms": 2000
+     *     }
+     */
+    BreakerConfigInput: {
+      /**
+       * Format: double
+       * @description Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
+       *     A 500, a timeout or a 429 does not count as failed here.
+       */
+      failure_rate?: number | null;
+      /**
+       * Format: int32
+       * @description Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
+       *     each message.
+       */
+      failure_threshold?: number | null;
+      /**
+       * Format: int32
+       * @description The longest time the breaker stays open, in seconds, not less than `reset_timeout_s`; default 900.
+       */
+      max_open_s?: number | null;
+      /**
+       * Format: int32
+       * @description Minimum number of calls in the window before rates count; default 20.
+       */
+      min_calls?: number | null;
+      /** @description The reason for the audit log, 1 to 200 bytes. */
+      reason?: string | null;
+      /**
+       * Format: int32
+       * @description How long the breaker first stays open, in seconds; default 60.
+       */
+      reset_timeout_s?: number | null;
+      /**
+       * Format: int32
+       * @description A call that takes longer than this is slow, in milliseconds. By default, no call is slow.
+       */
+      slow_ms?: number | null;
+      /**
+       * Format: double
+       * @description Share of slow calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.8.
+       */
+      slow_rate?: number | null;
+      /**
+       * Format: int32
+       * @description Probes that must succeed before the breaker closes; default 2.
+       */
+      success_threshold?: number | null;
+      /**
+       * Format: int32
+       * @description Window over which rates are measured, in seconds; default 30.
+       */
+      window_s?: number | null;
+    };
+    /** @description When a breaker opens, and for how long. */
+    BreakerConfigView: components["schemas"]["BreakerSettings"] & {
+      /** @description Whether an operator set these settings. */
+      own: boolean;
+      /**
+       * @description Whether the service registered with breaker settings. They apply unless an operator set others. If neither did, the
+       *     cluster's defaults apply.
+       */
+      registered: boolean;
+    };
+    /** @description A service's breaker with the evidence behind its state. */
+    BreakerDetail: components["schemas"]["BreakerView"] & {
+      backlog?: components["schemas"]["BreakerBacklog"] | null;
+      /** @description When the breaker opens, and for how long. */
+      config: components["schemas"]["BreakerConfigView"];
+      /**
+       * Format: date-time
+       * @description When the votes are counted.
+       */
+      decide_at?: string | null;
+      /**
+       * Format: int32
+       * @description Failures in the windows of the nodes that answered.
+       */
+      live_failure_count: number;
+      probe?: components["schemas"]["ProbeView"] | null;
+      /**
+       * Format: int32
+       * @description Probes that succeeded since the last failure.
+       */
+      successes: number;
+      /** @description The nodes' votes on the target, while the breaker is closed. A node without traffic to the target has no vote. */
+      votes: components["schemas"]["VoteView"][];
+      /** @description Each node's current view of the target, sorted by node. Nodes that do not answer are listed, too. */
+      windows: components["schemas"]["WindowView"][];
+    };
+    /** @description One change of a breaker. */
+    BreakerEvent: {
+      /** @description The operator. */
+      actor?: string | null;
+      /**
+       * Format: date-time
+       * @description When it happened.
+       */
+      at: string;
+      /** @description By whom. */
+      by: components["schemas"]["EventSource"] | string;
+      /**
+       * Format: int64
+       * @description The breaker's epoch after the change.
+       */
+      epoch: number;
+      /** @description The state before. */
+      from: components["schemas"]["StateView"] | string;
+      /** @description The mode that was set, or that ended. */
+      mode?: components["schemas"]["ModeView"] | string | null;
+      /**
+       * Format: int64
+       * @description The node.
+       */
+      node_id?: number | null;
+      /**
+       * Format: int32
+       * @description Number of nodes that objected.
+       */
+      objections?: number | null;
+      /** @description Why, in the operator's words. */
+      reason?: string | null;
+      /** @description The state after. */
+      to: components["schemas"]["StateView"] | string;
+      /**
+       * Format: int32
+       * @description Number of nodes that voted the target unhealthy.
+       */
+      unhealthy?: number | null;
+      /** @description Why. */
+      why: components["schemas"]["EventWhy"] | string;
+    };
+    /** @description The last changes of a breaker, at most 100, newest first. */
+    BreakerEvents: {
+      /** @description The changes. */
+      items: components["schemas"]["BreakerEvent"][];
+    };
+    /**
+     * @description Settings of the service's circuit breaker.
+     * @example {
+     *       "failure_threshold": 3,
+     *       "slow_ms": 2000
+     *     }
+     */
+    BreakerInput: {
+      /**
+       * Format: double
+       * @description Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
+       *     A 500, a timeout or a 429 does not count as failed here.
+       */
+      failure_rate?: number | null;
+      /**
+       * Format: int32
+       * @description Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
+       *     each message.
+       */
+      failure_threshold?: number | null;
+      /**
+       * Format: int32
+       * @description The longest time the breaker stays open, in seconds, not less than `reset_timeout_s`; default 900.
+       */
+      max_open_s?: number | null;
+      /**
+       * Format: int32
+       * @description Minimum number of calls in the window before rates count; default 20.
+       */
+      min_calls?: number | null;
+      /**
+       * Format: int32
+       * @description How long the breaker first stays open, in seconds; default 60.
+       */
+      reset_timeout_s?: number | null;
+      /**
+       * Format: int32
+       * @description A call that takes longer than this is slow, in milliseconds. By default, no call is slow.
+       */
+      slow_ms?: number | null;
+      /**
+       * Format: double
+       * @description Share of slow calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.8.
+       */
+      slow_rate?: number | null;
+      /**
+       * Format: int32
+       * @description Probes that must succeed before the breaker closes; default 2.
+       */
+      success_threshold?: number | null;
+      /**
+       * Format: int32
+       * @description Window over which rates are measured, in seconds; default 30.
+       */
+      window_s?: number | null;
+    };
+    /** @description Breakers, by service. */
+    BreakerPage: {
+      /** @description The breakers. */
+      items: components["schemas"]["BreakerView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /** @description The settings of a breaker. */
+    BreakerSettings: {
+      /**
+       * Format: double
+       * @description Share of failed calls in the window that makes a node call the target unhealthy.
+       *     A 500, a timeout or a 429 does not count as failed here.
+       * @example 0.5
+       */
+      failure_rate: number;
+      /**
+       * Format: int32
+       * @description Consecutive failures that make a node call the target unhealthy. A 500 or a timeout counts once for
+       *     each message.
+       */
+      failure_threshold: number;
+      /**
+       * Format: int32
+       * @description The longest time the breaker stays open, in seconds.
+       */
+      max_open_s: number;
+      /**
+       * Format: int32
+       * @description Minimum number of calls in the window before rates count.
+       */
+      min_calls: number;
+      /**
+       * Format: int32
+       * @description How long the breaker first stays open, in seconds.
+       */
+      reset_timeout_s: number;
+      /**
+       * Format: int32
+       * @description A call that takes longer than this is slow, in milliseconds. If absent, no call is slow.
+       */
+      slow_ms?: number | null;
+      /**
+       * Format: double
+       * @description Share of slow calls in the window that makes a node call the target unhealthy.
+       * @example 0.8
+       */
+      slow_rate: number;
+      /**
+       * Format: int32
+       * @description Probes that must succeed before the breaker closes.
+       */
+      success_threshold: number;
+      /**
+       * Format: int32
+       * @description Window over which rates are measured, in seconds.
+       */
+      window_s: number;
+    };
+    /** @description A service's breaker. */
+    BreakerView: {
+      /** @description The operator who set the current mode. */
+      actor?: string | null;
+      /** @description What applies at this moment, from `state`, `mode` and the time. */
+      effective_state: components["schemas"]["EffectiveState"] | string;
+      /**
+       * Format: int64
+       * @description Rises with each change; also sent as `ETag`. 0: the breaker has never changed.
+       */
+      epoch: number;
+      /**
+       * Format: int32
+       * @description Failures in the evidence that decided the last transition.
+       */
+      failure_count: number;
+      /**
+       * Format: date-time
+       * @description Newest failure that was reported.
+       */
+      last_failure_time?: string | null;
+      /**
+       * Format: date-time
+       * @description Newest success that was reported.
+       */
+      last_success_time?: string | null;
+      /** @description Who decides whether deliveries go out. */
+      mode: components["schemas"]["ModeView"] | string;
+      /**
+       * Format: date-time
+       * @description When the mode ends and `auto` applies again.
+       */
+      mode_until?: string | null;
+      /**
+       * Format: date-time
+       * @description When the breaker opened; absent while it is closed.
+       */
+      opened_at?: string | null;
+      /** @description Why, in the operator's words. */
+      reason?: string | null;
+      /**
+       * Format: date-time
+       * @description When the next delivery may be tried; absent while the breaker is closed.
+       */
+      retry_at?: string | null;
+      /**
+       * @description The service.
+       * @example inventory
+       */
+      service: string;
+      /** @description The state agreed by the cluster. */
+      state: components["schemas"]["StateView"] | string;
+      /**
+       * Format: int32
+       * @description Openings without a long enough healthy period in between. Each one makes the next last longer.
+       */
+      trip_count: number;
+    };
+    /** @description The breakers that have ever changed and match the filter, at one log index. */
+    BreakersWatch: {
+      /**
+       * Format: int64
+       * @description The `index` for the next call; also the `id` of an event.
+       */
+      index: number;
+      /** @description The breakers, sorted by service. */
+      items: components["schemas"]["BreakerView"][];
+    };
+    /** @description A message that was cancelled. */
+    CancelledView: {
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /**
+       * @description True if the target may have received it in an earlier attempt, whatever it answered. False guarantees that it never
+       *     did, and never will.
+       */
+      may_have_arrived: boolean;
+      /**
+       * @description `cancelled`.
+       * @example cancelled
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /**
+     * @description Why a node calls a target unhealthy.
+     * @enum {string}
+     */
+    CauseView: "consecutive" | "failure_rate" | "slow_rate";
+    /** @description One check. */
+    Check: {
+      /** @description Details of the result. */
+      detail: string;
+      /**
+       * @description `ok`, `degraded` or `failing`.
+       * @example ok
+       */
+      status: components["schemas"]["CheckStatus"] | string;
+    };
+    /**
+     * @description Where to ask a sender whether to deliver a message that it holds back.
+     * @example {
+     *       "path": "/outbox/check"
+     *     }
+     */
+    CheckInput: {
+      /** @description Appended to the sender's URL. */
+      path: string;
+    };
+    /**
+     * @description The result of a check.
+     * @enum {string}
+     */
+    CheckStatus: "ok" | "degraded" | "failing";
+    /** @description The cluster, as one node knows it. */
+    ClusterView: {
+      /**
+       * Format: uuid
+       * @description The cluster's id; null before it is founded.
+       */
+      cluster_id: string | null;
+      /**
+       * Format: int64
+       * @description Raised by a recovery or a restore.
+       */
+      generation: number;
+      /** @description The replicated groups. */
+      groups: components["schemas"]["GroupsView"];
+      /**
+       * Format: int64
+       * @description The node that answers.
+       */
+      node_id: number;
+      /** @description All nodes. */
+      nodes: components["schemas"]["NodeView"][];
+      standstill?: components["schemas"]["StandstillView"] | null;
+      /** @description Which versions the nodes may run. */
+      upgrade: components["schemas"]["UpgradeView"];
+    };
+    /**
+     * @description Whether an answer may lag.
+     * @enum {string}
+     */
+    Consistency: "linearizable" | "stale";
+    /** @description A subscriber's copy of a publication. */
+    CopyView: {
+      /**
+       * Format: uuid
+       * @description The id of the copy.
+       */
+      id: string;
+      /** @description The subscriber. */
+      target_service: string;
+    };
+    /** @description Calls in one window, as one node counted them. */
+    CountsView: {
+      /**
+       * Format: int32
+       * @description All calls whose result says something about the target.
+       */
+      calls: number;
+      /**
+       * Format: int32
+       * @description Failures since the last success.
+       */
+      consecutive: number;
+      /**
+       * Format: int32
+       * @description Calls that failed or were throttled.
+       */
+      failures: number;
+      /**
+       * Format: int32
+       * @description Calls that took too long.
+       */
+      slow: number;
+    };
+    /** @description Parameters of `GET /dead-letters`. */
+    DeadLetterFilter: {
+      /**
+       * @description `error`.
+       * @example could not connect to the target
+       */
+      error: string;
+      /**
+       * @description `reason`.
+       * @example exhausted
+       */
+      reason: components["schemas"]["DeadReason"] | string;
+      /** @description `service`. */
+      service: string;
+    };
+    /** @description Dead letters for one service that have the same cause. */
+    DeadLetterGroup: {
+      /**
+       * Format: int64
+       * @description How many there are.
+       */
+      count: number;
+      /**
+       * @description The last error; null if no attempt was made.
+       * @example could not connect to the target
+       */
+      error_message: string | null;
+      /**
+       * Format: uuid
+       * @description One of them, as an example: the message that was accepted last.
+       */
+      example: string;
+      /** @description The parameters with which `GET /dead-letters` lists exactly this group. */
+      filter: components["schemas"]["DeadLetterFilter"];
+      /**
+       * Format: date-time
+       * @description When the last of them did.
+       */
+      newest: string;
+      /**
+       * Format: date-time
+       * @description When the first of them became a dead letter.
+       */
+      oldest: string;
+      /**
+       * @description Why the hub gave up.
+       * @example exhausted
+       */
+      reason: components["schemas"]["DeadReason"] | string;
+      /** @description The service that they were for. */
+      service: string;
+    };
+    /** @description Dead letters, grouped. */
+    DeadLetterGroups: {
+      /** @description False if there are more than 10,000 dead letters: then only the newest 10,000 are counted. */
+      complete: boolean;
+      /** @description The groups, largest first. */
+      items: components["schemas"]["DeadLetterGroup"][];
+    };
+    /** @description A dead letter that was sent again or discarded. */
+    DeadLetterView: {
+      /**
+       * Format: uuid
+       * @description The message's id.
+       */
+      id: string;
+      /**
+       * @description Its state now: `pending` or `discarded`.
+       * @example pending
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /**
+     * @description Why the hub gave up on a message.
+     * @enum {string}
+     */
+    DeadReason: "gone" | "rejected" | "exhausted" | "too_old" | "no_target" | "backlog_full";
+    /** @description How a transaction was decided. */
+    DecidedView: {
+      /**
+       * Format: uuid
+       * @description The transaction.
+       */
+      id: string;
+      /** @description Participants that did not follow the decision: settle the part of each by hand, then resolve it. */
+      not_followed?: components["schemas"]["SplitView"][];
+      /**
+       * @description `committed` or `aborted`, which is final.
+       * @example committed
+       */
+      outcome: components["schemas"]["TransactionOutcome"] | string;
+      /** @description Whether participants and messages have followed the decision. */
+      phase2: components["schemas"]["Phase2"] | string;
+      /**
+       * @description Its current state.
+       * @example committed
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+    };
+    /**
+     * @description A message, as its target gets it.
+     * @example {
+     *       "attempt": 1,
+     *       "content": {
+     *         "name": "Ada"
+     *       },
+     *       "created_at": "2026-12-20T05:38:14.059Z",
+     *       "id": "01a32c73-f50e-772a-9309-a0ae352b5666",
+     *       "message_type": "character.created",
+     *       "metadata": {
+     *         "correlation_id": "order-7"
+     *       },
+     *       "sender_service": "story",
+     *       "target_service": "character"
+     *     }
+     */
+    DeliveredMessage: {
+      /**
+       * Format: int32
+       * @description The number of the attempt, from 1.
+       */
+      attempt: number;
+      /** @description Unchanged, as sent. */
+      content: unknown;
+      /**
+       * Format: date-time
+       * @description When the hub accepted it.
+       */
+      created_at: string;
+      /**
+       * Format: uuid
+       * @description Its id, the same on every attempt.
+       */
+      id: string;
+      /** @description Its type. */
+      message_type: string;
+      /** @description Unchanged, as sent; `{}` if there was none. */
+      metadata: {
+        [key: string]: unknown;
+      };
+      /** @description Its ordering key, if it has one. */
+      ordering_key?: string | null;
+      /**
+       * Format: uuid
+       * @description The id of that publication, the same for all subscribers.
+       */
+      publication_id?: string | null;
+      /** @description The service that sent it. */
+      sender_service: string;
+      /** @description Your service. */
+      target_service: string;
+      /** @description The topic, if this is a copy of a publication. */
+      topic?: string | null;
+    };
+    /** @description How messages are delivered. */
+    DeliveryInput: {
+      /**
+       * @description `envelope` (the default): the body is the whole message. `content`: it is only the content, and the other fields are `ce-*`
+       *     headers, as CloudEvents has them.
+       */
+      body?: components["schemas"]["BodyFormat"] | null;
+      /** @description Additional headers for every delivery. The value `(hidden)` leaves a registered one as it is. */
+      headers?: {
+        [key: string]: string;
+      };
+      /** @description How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft asks for. */
+      idempotency_key?: components["schemas"]["KeyForm"] | null;
+      /**
+       * Format: int32
+       * @description Seconds after which an undelivered message becomes a dead letter; default 7 days.
+       */
+      max_age_s?: number | null;
+      /**
+       * Format: int32
+       * @description Most concurrent attempts from one node; default 200. The hub starts with 10 and adapts to how well the target keeps
+       *     up.
+       */
+      max_concurrency?: number | null;
+      /**
+       * @description `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health
+       *     check, breaker or rate.
+       */
+      mode?: components["schemas"]["DeliveryMode"] | null;
+      /** @description Appended to the instance's URL; default `/messages`. */
+      path?: string | null;
+      /**
+       * Format: int32
+       * @description Most deliveries a second, from all nodes together; unlimited if left out. Messages above the limit wait, and use up no
+       *     attempts.
+       */
+      rate_per_second?: number | null;
+      /**
+       * Format: int32
+       * @description Timeout of a delivery attempt, in milliseconds; default 10,000.
+       */
+      timeout_ms?: number | null;
+    };
+    /**
+     * @description How a service gets its messages.
+     * @enum {string}
+     */
+    DeliveryMode: "push" | "pull";
+    /** @description How messages are delivered. */
+    DeliveryView: {
+      /** @description What the body of a pushed message holds: `envelope` or `content`. */
+      body?: components["schemas"]["BodyFormat"] | string;
+      /**
+       * @description Additional headers for every delivery. Others than the service itself and operators see `(hidden)` instead of the
+       *     values.
+       */
+      headers: {
+        [key: string]: string;
+      };
+      /** @description How the `Idempotency-Key` header is written: `bare` or `quoted`. */
+      idempotency_key: components["schemas"]["KeyForm"] | string;
+      /**
+       * Format: int32
+       * @description Seconds after which an undelivered message becomes a dead letter; the hub's setting if absent.
+       */
+      max_age_s?: number | null;
+      /**
+       * Format: int32
+       * @description Most concurrent attempts from one node.
+       */
+      max_concurrency: number;
+      /** @description `push`, `pull`, or `topic` for a topic. */
+      mode: components["schemas"]["ServiceMode"] | string;
+      /** @description Appended to the instance's URL. */
+      path: string;
+      /**
+       * Format: int32
+       * @description Most deliveries a second, from all nodes together; unlimited if absent.
+       */
+      rate_per_second?: number | null;
+      /**
+       * Format: int32
+       * @description Timeout of a delivery attempt, in milliseconds.
+       */
+      timeout_ms: number;
+    };
+    /**
+     * @description Which node to drain.
+     * @example {
+     *       "node_id": 2
+     *     }
+     */
+    DrainInput: {
+      /**
+       * Format: int64
+       * @description The node; default: the one that gets the request.
+       */
+      node_id?: number | null;
+    };
+    /** @description Whether a node is draining. */
+    DrainView: {
+      /** @description Whether it is draining. */
+      draining: boolean;
+      /**
+       * Format: int64
+       * @description The node.
+       */
+      node_id: number;
+    };
+    /**
+     * @description State and mode combined, at this moment.
+     * @enum {string}
+     */
+    EffectiveState:
+      "closed" | "open" | "probe_due" | "half_open" | "forced_open" | "forced_closed" | "observe";
+    /**
+     * @description How a node treats encryption between nodes.
+     * @enum {string}
+     */
+    Encryption: "off" | "allow" | "require";
+    /**
+     * @description Participants that join a transaction.
+     * @example {
+     *       "participants": [
+     *         {
+     *           "service": "demo"
+     *         }
+     *       ]
+     *     }
+     */
+    EnlistInput: {
+      /** @description The participants; at most 100 take part in one transaction. */
+      participants: components["schemas"]["ParticipantInput"][];
+    };
+    /**
+     * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
+     * @enum {string}
+     */
+    ErrorClass:
+      | "name_not_found"
+      | "connect"
+      | "connect_timeout"
+      | "tls"
+      | "broken"
+      | "timeout"
+      | "guarded"
+      | "local"
+      | "lease_expired"
+      | "retry_after"
+      | "reply_cut";
+    /**
+     * @description Who changed a breaker.
+     * @enum {string}
+     */
+    EventSource: "cluster" | "node" | "operator";
+    /**
+     * @description Why a breaker changed.
+     * @enum {string}
+     */
+    EventWhy:
+      | "votes"
+      | "would_open"
+      | "probe_granted"
+      | "probes_succeeded"
+      | "probe_failed"
+      | "probe_throttled"
+      | "lease_ended"
+      | "mode_set"
+      | "mode_ended"
+      | "reset"
+      | "configured";
+    /**
+     * @description More time for the work on a message.
+     * @example {
+     *       "attempt": 1,
+     *       "seconds": 600
+     *     }
+     */
+    ExtendInput: {
+      /**
+       * Format: int32
+       * @description The `attempt` of the message as you received it.
+       */
+      attempt: number;
+      /**
+       * Format: int32
+       * @description The lease ends this long from now.
+       */
+      seconds: number;
+    };
+    /** @description One field that is wrong. */
+    FieldProblem: {
+      /**
+       * @description The code for this field, if it differs from the code of the problem.
+       * @example HUB-1003
+       */
+      code: string;
+      /**
+       * @description What is wrong with it.
+       * @example is required
+       */
+      detail: string;
+      /**
+       * @description JSON pointer (RFC 6901) into the request's body.
+       * @example /target_service
+       */
+      pointer: string;
+    };
+    /** @description Something that is wrong, or that an operator should know. */
+    Finding: {
+      /**
+       * @description A command that helps, or shows more.
+       * @example message-hub breakers reset orders
+       */
+      action?: string | null;
+      /** @description What is wrong, in one sentence. */
+      explanation: string;
+      /**
+       * @description `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+       *     `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
+       *     `service_resume`, `instance` or `circuit_breaker`.
+       * @example circuit_breaker
+       */
+      kind: string;
+      /**
+       * Format: int64
+       * @description How many messages it concerns.
+       */
+      messages: number;
+      /**
+       * Format: int64
+       * @description The node that it is about.
+       */
+      node?: number | null;
+      /** @description The service that it is about. */
+      service?: string | null;
+      /** @description `critical`, `warning` or `notice`. */
+      severity: components["schemas"]["Severity"] | string;
+      /**
+       * Format: date-time
+       * @description Since when, if that is known.
+       */
+      since?: string | null;
+      /**
+       * Format: date-time
+       * @description When it ends by itself; absent if something has to happen first.
+       */
+      until?: string | null;
+    };
+    /**
+     * @description A group of nodes that replicate the same data.
+     * @enum {string}
+     */
+    Group: "control" | "messages";
+    /** @description A replicated group, as one node knows it. */
+    GroupView: {
+      /**
+       * Format: int64
+       * @description Last entry that the node has applied.
+       */
+      applied_index: number;
+      /**
+       * Format: int64
+       * @description Last entry known to be committed.
+       */
+      committed_index: number;
+      /**
+       * Format: int64
+       * @description Last entry in its log.
+       */
+      last_log_index: number;
+      /**
+       * Format: int64
+       * @description The leader; null if unknown.
+       */
+      leader: number | null;
+      /** @description The nodes that replicate but do not vote. */
+      learners: number[];
+      /**
+       * Format: int64
+       * @description Last entry that was purged from the log.
+       */
+      purged_index: number;
+      /** @description Whether the answering node leads the group and is up to date. */
+      ready: boolean;
+      /**
+       * Format: int64
+       * @description Last entry covered by a snapshot or checkpoint.
+       */
+      snapshot_index: number;
+      /**
+       * Format: int64
+       * @description The current term.
+       */
+      term: number;
+      /** @description The nodes that vote. */
+      voters: number[];
+    };
+    /** @description The replicated groups. */
+    GroupsView: {
+      /** @description Members, services and settings. */
+      control: components["schemas"]["GroupView"];
+      messages?: components["schemas"]["GroupView"] | null;
+    };
+    /** @description Health of a node. */
+    Health: {
+      /** @description Each check by its name. */
+      checks: {
+        [key: string]: components["schemas"]["Check"];
+      };
+      /** @description The leaders, as far as the node knows. */
+      leaders: components["schemas"]["Leaders"];
+      /**
+       * Format: int64
+       * @description The node.
+       */
+      node_id: number;
+      /**
+       * @description `ok`, `degraded` or `failing`: the worst of the checks.
+       * @example ok
+       */
+      status: components["schemas"]["CheckStatus"] | string;
+      /** @description Its software version. */
+      version: string;
+    };
+    /** @description How instances are checked. */
+    HealthCheckInput: {
+      /**
+       * Format: int32
+       * @description Seconds after which an instance that stays critical is removed; never if left out.
+       */
+      deregister_after_s?: number | null;
+      /** @description Headers of `http` checks; those of deliveries when left out. */
+      headers?: {
+        [key: string]: string;
+      } | null;
+      /**
+       * Format: int32
+       * @description Successful checks in a row before it is passing; default 2.
+       */
+      healthy?: number | null;
+      /**
+       * Format: int32
+       * @description Seconds between checks, or between heartbeats; default 10.
+       */
+      interval_s?: number | null;
+      /**
+       * @description `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default `http` when anything
+       *     else is given here.
+       */
+      kind?: components["schemas"]["HealthCheckKind"] | null;
+      /** @description Path for `http`; default `/health`. */
+      path?: string | null;
+      /**
+       * Format: int32
+       * @description Seconds until a check counts as failed; default 2.
+       */
+      timeout_s?: number | null;
+      /**
+       * Format: int32
+       * @description Failed checks or missing heartbeats in a row before it is critical; default 3.
+       */
+      unhealthy?: number | null;
+    };
+    /**
+     * @description How instances are checked.
+     * @enum {string}
+     */
+    HealthCheckKind: "http" | "tcp" | "ttl" | "none";
+    /** @description How instances are checked. */
+    HealthCheckView: {
+      /**
+       * Format: int32
+       * @description Seconds after which an instance that stays critical is removed; never if absent.
+       */
+      deregister_after_s?: number | null;
+      /** @description Headers of `http` checks; those of deliveries if absent. */
+      headers?: {
+        [key: string]: string;
+      } | null;
+      /**
+       * Format: int32
+       * @description Successful checks in a row before it is passing.
+       */
+      healthy: number;
+      /**
+       * Format: int32
+       * @description Seconds between checks, or between heartbeats.
+       */
+      interval_s: number;
+      /** @description `http`, `tcp`, `ttl` or `none`. */
+      kind: components["schemas"]["HealthCheckKind"] | string;
+      /** @description Path for `http`. */
+      path: string;
+      /**
+       * Format: int32
+       * @description Seconds until a check counts as failed.
+       */
+      timeout_s: number;
+      /**
+       * Format: int32
+       * @description Failed checks or missing heartbeats in a row before it is critical.
+       */
+      unhealthy: number;
+    };
+    /** @description Summary of a service's health. */
+    HealthSummary: {
+      /** @description Instances that may get deliveries. */
+      available: number;
+      /** @description Whether its instances are checked. If not, only the circuit breaker shows whether they work. */
+      checked: boolean;
+      /** @description How it gets its messages. Only with `push` does it have instances. */
+      mode: components["schemas"]["ServiceMode"] | string;
+      pause?: components["schemas"]["ServicePause"] | null;
+      /** @description Deliveries are paused. */
+      paused: boolean;
+      /** @description Whether so few instances look healthy that all are used. */
+      protected: boolean;
+      /** @description The service. */
+      service: string;
+      /** @description Its health. */
+      status: components["schemas"]["ServiceStatus"] | string;
+      /** @description All instances. */
+      total: number;
+    };
+    /** @description Health of the services, sorted by name. */
+    HealthSummaryPage: {
+      /** @description The services. */
+      items: components["schemas"]["HealthSummary"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /**
+     * @description Health of an instance.
+     * @enum {string}
+     */
+    HealthView: "passing" | "warning" | "critical";
+    /**
+     * @description What delays a message beyond its own schedule.
+     * @enum {string}
+     */
+    HeldBackBy: "pause" | "circuit_breaker" | "retry_after" | "hub_fault";
+    /** @description A message that its sender confirmed or discarded. */
+    HeldView: {
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /**
+       * @description Its current state.
+       * @example pending
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /** @description One check of an instance. */
+    InstanceCheck: {
+      /**
+       * Format: date-time
+       * @description When it ended.
+       */
+      at: string;
+      /**
+       * @description The status code, or why there was none.
+       * @example answered 200
+       */
+      detail: string;
+      /** @description The result of this check alone, before thresholds; absent if the check failed because of the hub itself. */
+      result?: components["schemas"]["HealthView"] | string | null;
+      /**
+       * Format: int32
+       * @description How long it took, in milliseconds.
+       */
+      took_ms: number;
+    };
+    /** @description Health of an instance. */
+    InstanceHealth: {
+      /**
+       * Format: int64
+       * @description The node that checks it; absent when the service has no check, or while no node does.
+       */
+      checked_by?: number | null;
+      /** @description The result of the checks. */
+      health: components["schemas"]["HealthView"] | string;
+      /**
+       * Format: date-time
+       * @description When `health` changed last.
+       */
+      health_since: string;
+      /** @description The instance. */
+      id: string;
+      last_check?: components["schemas"]["InstanceCheck"] | null;
+      /**
+       * @description Why the last check is not known: the node that makes the checks did not report it.
+       * @example node 2 does not answer
+       */
+      last_check_missing?: string | null;
+      /** @description Whether an operator has put it into maintenance. */
+      maintenance: boolean;
+      resting?: components["schemas"]["InstanceRest"] | null;
+      /** @description Its base URL. */
+      url: string;
+    };
+    /** @description An instance of a service. */
+    InstanceInput: {
+      /** @description Unique within the service; derived from the URL if left out. */
+      id?: string | null;
+      /**
+       * @description Base URL: `http` or `https`, without credentials, query or fragment.
+       * @example http://10.0.0.5:9000
+       */
+      url: string;
+      /**
+       * Format: int32
+       * @description Share of the deliveries; default 100.
+       */
+      weight?: number | null;
+    };
+    /** @description Why an instance gets no deliveries for a while. To end that, reset the circuit breaker. */
+    InstanceRest: {
+      /**
+       * @description `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a fault of its own.
+       * @example retry_after
+       */
+      reason: components["schemas"]["RestReason"] | string;
+      /**
+       * Format: date-time
+       * @description Until when.
+       */
+      until: string;
+    };
+    /** @description An instance of a service. */
+    InstanceView: {
+      /** @description The result of the checks. */
+      health: components["schemas"]["HealthView"] | string;
+      /**
+       * Format: date-time
+       * @description When `health` last changed.
+       */
+      health_since: string;
+      /** @description Unique within the service. */
+      id: string;
+      /** @description Whether an operator has put it into maintenance. */
+      maintenance: boolean;
+      /**
+       * Format: date-time
+       * @description When it was first registered.
+       */
+      registered_at: string;
+      /** @description Base URL. */
+      url: string;
+      /**
+       * Format: int32
+       * @description Share of the deliveries.
+       */
+      weight: number;
+    };
+    /**
+     * @description What a job does with each message.
+     * @enum {string}
+     */
+    JobAction: "replay" | "discard" | "cancel" | "resend";
+    /** @description Which messages: those that meet all conditions. */
+    JobFilter: {
+      /**
+       * Format: date-time
+       * @description Not for dead letters: accepted at this time or later.
+       */
+      created_after?: string | null;
+      /**
+       * Format: date-time
+       * @description Not for dead letters: accepted before this time.
+       */
+      created_before?: string | null;
+      /**
+       * Format: date-time
+       * @description Dead letters only: dead since this time or later.
+       */
+      died_after?: string | null;
+      /**
+       * Format: date-time
+       * @description Dead letters only: dead since before this time.
+       */
+      died_before?: string | null;
+      /** @description Their `error_message` contains this text. Upper and lower case do not matter. */
+      error_contains?: string | null;
+      /**
+       * Format: int32
+       * @description The target's last answer had this HTTP status.
+       */
+      http_status?: number | null;
+      /** @description One of these messages; at most 1,000. */
+      ids?: string[] | null;
+      /** @description Of this type. */
+      message_type?: string | null;
+      /** @description Dead letters only: dead for this reason. */
+      reason?: components["schemas"]["DeadReason"] | string | null;
+      /** @description From this sender. */
+      sender?: string | null;
+      /** @description For this target. */
+      service?: string | null;
+      /**
+       * @description Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default),
+       *     `cancelled`, `expired` or `discarded`.
+       */
+      status?: components["schemas"]["MessageStatus"] | string | null;
+    };
+    /**
+     * @description A job for many messages. The fields are parsed one by one, so that every mistake is reported.
+     * @example {
+     *       "action": "replay",
+     *       "filter": {
+     *         "error_contains": "timeout",
+     *         "service": "orders"
+     *       },
+     *       "rate_per_second": 50,
+     *       "reason": "the database is back"
+     *     }
+     */
+    JobInput: {
+      /** @description For dead letters `replay` or `discard`, for messages `cancel` or `resend`. */
+      action: components["schemas"]["JobAction"];
+      /** @description Only count and show the messages, and change nothing. */
+      dry_run?: boolean | null;
+      /** @description Which messages. `{}` takes all dead letters. */
+      filter: components["schemas"]["JobFilter"];
+      /**
+       * Format: int32
+       * @description Maximum rate; default 100.
+       */
+      rate_per_second?: number | null;
+      /** @description The reason for the audit log, 1 to 200 bytes; default: `Hub-Reason`. */
+      reason?: string | null;
+    };
+    /** @description Jobs, the newest first. */
+    JobPage: {
+      /** @description Those that run, and the last ones that ended. */
+      items: components["schemas"]["JobView"][];
+    };
+    /** @description What a job would take now. */
+    JobPreview: {
+      /**
+       * Format: int64
+       * @description How many messages match, counted up to 10,000.
+       */
+      matched: number;
+      /** @description Whether there may be more than were counted. */
+      more: boolean;
+      /** @description The newest of them, at most ten. */
+      newest: components["schemas"]["MessageView"][];
+    };
+    /**
+     * @description The state of a job.
+     * @enum {string}
+     */
+    JobStatus: "running" | "waiting" | "stopping" | "stopped" | "finished";
+    /** @description A job. */
+    JobView: {
+      /**
+       * @description What it does with each message.
+       * @example replay
+       */
+      action: components["schemas"]["JobAction"] | string;
+      /**
+       * Format: int64
+       * @description Messages that it has dealt with.
+       */
+      done: number;
+      /**
+       * Format: date-time
+       * @description When it ended.
+       */
+      ended_at?: string | null;
+      /**
+       * Format: int64
+       * @description Messages that the store refused for good.
+       */
+      failed: number;
+      /** @description Which messages it takes. */
+      filter: components["schemas"]["JobFilter"];
+      /**
+       * Format: int64
+       * @description Its number.
+       */
+      id: number;
+      /**
+       * Format: int64
+       * @description How many messages there were when it began; null until they are counted.
+       */
+      matched: number | null;
+      /**
+       * Format: int32
+       * @description Maximum rate.
+       */
+      rate_per_second: number;
+      /** @description Why. */
+      reason?: string | null;
+      /**
+       * Format: int64
+       * @description Messages that it has not gone through; null until they are counted.
+       */
+      remaining: number | null;
+      /**
+       * Format: int64
+       * @description Messages that had changed or expired when their turn came.
+       */
+      skipped: number;
+      /**
+       * Format: date-time
+       * @description When it began. It skips messages that died later.
+       */
+      started_at: string;
+      /** @description Who began it. */
+      started_by: string;
+      /**
+       * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room.
+       * @example running
+       */
+      status: components["schemas"]["JobStatus"] | string;
+      /** @description Who stopped it. */
+      stopped_by?: string | null;
+      /** @description The service whose backlog it waits for. */
+      waiting_for?: string | null;
+    };
+    /**
+     * @description How the `Idempotency-Key` header is written.
+     * @enum {string}
+     */
+    KeyForm: "bare" | "quoted";
+    /** @description The leaders of the groups; null if unknown. */
+    Leaders: {
+      /**
+       * Format: int64
+       * @description Of `control`.
+       */
+      control: number | null;
+      /**
+       * Format: int64
+       * @description Of `messages`; absent if a database stores the messages.
+       */
+      messages?: number | null;
+    };
+    /** @description A message after an ack, a nack or an extension of its lease. */
+    LeaseView: {
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /**
+       * Format: date-time
+       * @description When the lease ends.
+       */
+      lease_until?: string | null;
+      /**
+       * Format: date-time
+       * @description When the retry is due.
+       */
+      retry_at?: string | null;
+      /**
+       * @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension.
+       * @example delivered
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /**
+     * @description Whether an instance is under maintenance.
+     * @example {
+     *       "maintenance": true
+     *     }
+     */
+    MaintenanceInput: {
+      /** @description True: no deliveries, whatever the checks say. */
+      maintenance: boolean;
+    };
+    /** @description How many messages there are, from counters that may lag slightly. */
+    MessageCounts: {
+      /**
+       * Format: int64
+       * @description Accepted since the store was created.
+       */
+      accepted_total: number;
+      /**
+       * Format: int64
+       * @description Dead letters.
+       */
+      dead_letters: number;
+      /**
+       * Format: int64
+       * @description Delivered since the store was created.
+       */
+      delivered_total: number;
+      /**
+       * Format: int64
+       * @description Open messages that are being delivered.
+       */
+      in_flight: number;
+      /**
+       * Format: int64
+       * @description Open messages: waiting, retrying or being delivered.
+       */
+      open: number;
+    };
+    /**
+     * @description A message to send.
+     * @example {
+     *       "content": {
+     *         "text": "hello"
+     *       },
+     *       "message_type": "greeting",
+     *       "target_service": "demo"
+     *     }
+     */
+    MessageInput: {
+      check?: components["schemas"]["CheckInput"] | null;
+      /**
+       * Format: int32
+       * @description How long to wait for the sender's decision before asking for it; default 60.
+       */
+      check_after_seconds?: number | null;
+      /** @description Any JSON; stored and delivered as is. By default at most 1 MiB, nested at most 128 levels deep. */
+      content: unknown;
+      /**
+       * Format: int64
+       * @description The same as `deliver_at`, in seconds from now.
+       */
+      delay_seconds?: number | null;
+      /**
+       * Format: date-time
+       * @description No delivery attempt starts before this time; at most a year ahead.
+       */
+      deliver_at?: string | null;
+      /**
+       * Format: date-time
+       * @description No delivery attempt starts after this time.
+       */
+      expires_at?: string | null;
+      /** @description This message's own idempotency key; default: the one in the header. */
+      idempotency_key?: string | null;
+      /** @description Keep the target's response, up to 64 KiB of text, as the message's `reply`. Not allowed with a topic. */
+      keep_reply?: boolean | null;
+      /**
+       * Format: int32
+       * @description Retries after the first attempt; default: the service's setting, or else the hub's.
+       */
+      max_retries?: number | null;
+      /** @description Type of the message. */
+      message_type: string;
+      /** @description At most 64 entries and 16 KiB. Lists can filter by `correlation_id`, and subscriptions by any entry. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /**
+       * @description Messages with the same target and key are delivered one at a time, in the order of their acceptance. Not allowed with
+       *     `deliver_at` or `delay_seconds`.
+       */
+      ordering_key?: string | null;
+      /**
+       * Format: int32
+       * @description Messages with higher priority go first within a target; default 4.
+       */
+      priority?: number | null;
+      /** @description Sending service: the token's own, which is also the default. */
+      sender_service?: string | null;
+      /** @description Target service. Required, unless there is a `topic`. */
+      target_service?: string | null;
+      /** @description The topic to publish to, instead of a `target_service`. Each subscriber gets a copy. */
+      topic?: string | null;
+      /**
+       * Format: uuid
+       * @description The message is delivered only if this transaction commits. Not allowed in calls under `/transactions`, which already
+       *     name the transaction.
+       */
+      transaction_id?: string | null;
+      /**
+       * Format: int64
+       * @description The same as `expires_at`, in seconds from now.
+       */
+      ttl_seconds?: number | null;
+    };
+    /** @description What became of a message while its sender waited. */
+    MessageOutcomeView: {
+      /**
+       * Format: date-time
+       * @description When it was accepted.
+       */
+      created_at: string;
+      /** @description Why it was not delivered. */
+      error_message?: string | null;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      reply?: components["schemas"]["ReplyView"] | null;
+      /**
+       * @description Its state.
+       * @example delivered
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /** @description A page of messages, newest first, without their attempts. */
+    MessagePage: {
+      /** @description The messages. */
+      items: components["schemas"]["MessageView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /**
+     * @description The state of a message.
+     * @enum {string}
+     */
+    MessageStatus:
+      | "held"
+      | "pending"
+      | "delivering"
+      | "retrying"
+      | "delivered"
+      | "cancelled"
+      | "expired"
+      | "dead_letter"
+      | "discarded";
+    /** @description A message with its current state. */
+    MessageView: {
+      /** @description All attempts, oldest first. Left out of lists. */
+      attempts?: components["schemas"]["AttemptView"][] | null;
+      /** @description Unchanged, as sent. */
+      content: unknown;
+      /**
+       * @description True if the token may not see what the message says: `content` and the answers to its attempts are null, and `metadata`
+       *     has only the `correlation_id`. A target does not see a message that is held, was dropped, or expired before any attempt.
+       */
+      contents_hidden?: boolean;
+      /** @description The subscribers' copies, once a publication is fanned out. Left out of lists. */
+      copies?: components["schemas"]["CopyView"][] | null;
+      /**
+       * Format: date-time
+       * @description When it was accepted.
+       */
+      created_at: string;
+      /**
+       * Format: date-time
+       * @description When it became a dead letter.
+       */
+      dead_at?: string | null;
+      /**
+       * Format: date-time
+       * @description The time for which it was scheduled.
+       */
+      deliver_at?: string | null;
+      /** @description Why the last attempt failed, or why the hub gave up. */
+      error_message: string | null;
+      /**
+       * Format: date-time
+       * @description No delivery attempt starts after this time.
+       */
+      expires_at?: string | null;
+      /**
+       * @description Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is paused),
+       *     `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
+       *     them).
+       * @example circuit_breaker
+       */
+      held_back_by?: components["schemas"]["HeldBackBy"] | string | null;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description True if the hub keeps the target's response as `reply`. */
+      keep_reply?: boolean;
+      /**
+       * Format: int32
+       * @description Retries that the sender allowed.
+       */
+      max_retries?: number | null;
+      /** @description Type of the message. */
+      message_type: string;
+      /** @description Unchanged, as sent. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description Messages with the same target and key are delivered one at a time, in order. */
+      ordering_key?: string | null;
+      /**
+       * Format: int32
+       * @description Messages with higher priority go first.
+       */
+      priority: number;
+      /**
+       * Format: date-time
+       * @description When it reached a final state, or became a dead letter.
+       */
+      processed_at: string | null;
+      /**
+       * Format: uuid
+       * @description The publication that this is a copy of.
+       */
+      publication_id?: string | null;
+      /**
+       * @description Why it is a dead letter.
+       * @example exhausted
+       */
+      reason?: components["schemas"]["DeadReason"] | string | null;
+      reply?: components["schemas"]["ReplyView"] | null;
+      /**
+       * Format: date-time
+       * @description When the next attempt is due, which the target's circuit breaker may delay.
+       */
+      retry_at?: string | null;
+      /**
+       * Format: int32
+       * @description Retries since acceptance or the last replay.
+       */
+      retry_count: number;
+      /** @description Sending service. */
+      sender_service: string;
+      /**
+       * @description Its current state.
+       * @example delivered
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+      /** @description Target service. */
+      target_service: string;
+      /** @description The topic, if this is a subscriber's copy of a publication. */
+      topic?: string | null;
+      waiting_for?: components["schemas"]["WaitingFor"] | null;
+    };
+    /** @description One minute's traffic. */
+    MinuteView: {
+      /**
+       * Format: int64
+       * @description Messages accepted in it.
+       */
+      accepted: number;
+      /**
+       * Format: date-time
+       * @description When the minute ended.
+       */
+      at: string;
+      /**
+       * Format: int64
+       * @description Messages delivered in it.
+       */
+      delivered: number;
+    };
+    /**
+     * @description Why to set a mode, and for how long.
+     * @example {
+     *       "reason": "the provider is down"
+     *     }
+     */
+    ModeInput: {
+      /** @description The reason for the audit log, 1 to 200 bytes. */
+      reason: string;
+      /**
+       * Format: date-time
+       * @description When the mode ends, at most 30 days from now; default: in an hour.
+       */
+      until?: string | null;
+    };
+    /**
+     * @description Who decides whether deliveries go out.
+     * @enum {string}
+     */
+    ModeView: "auto" | "forced_open" | "forced_closed" | "observe";
+    /**
+     * @description Why the work on a message failed, and what should follow.
+     * @example {
+     *       "attempt": 1,
+     *       "reason": "the printer is out of paper"
+     *     }
+     */
+    NackInput: {
+      /**
+       * Format: int32
+       * @description The `attempt` of the message as you received it.
+       */
+      attempt: number;
+      /**
+       * Format: int32
+       * @description The time until the retry; default: the service's backoff. Not allowed with `reject`.
+       */
+      delay_seconds?: number | null;
+      /** @description What went wrong. It is shown as the response of the attempt. */
+      reason?: string | null;
+      /** @description No retry can succeed: the message becomes the dead letter `rejected`. */
+      reject?: boolean;
+    };
+    /**
+     * @description The role of a node.
+     * @enum {string}
+     */
+    NodeRole: "voter" | "learner";
+    /** @description A node. */
+    NodeView: {
+      /** @description Last entry that it has applied in each group, as reported to the answering node. */
+      applied: {
+        [key: string]: number;
+      };
+      /** @description Whether it is draining. */
+      draining: boolean;
+      /**
+       * Format: int64
+       * @description Its id.
+       */
+      id: number;
+      /** @description Whether it answered recently. */
+      live: boolean;
+      /** @description `host:port` for other nodes. */
+      raft_addr: string;
+      /** @description Base URL of its API. */
+      rest_url: string;
+      /**
+       * @description `voter` or `learner`.
+       * @example voter
+       */
+      role: components["schemas"]["NodeRole"] | string;
+      /**
+       * @description Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or
+       *     `require`; null if not reported yet.
+       * @example require
+       */
+      tls: components["schemas"]["Encryption"] | string | null;
+      /** @description Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows all checks. */
+      troubles: {
+        [key: string]: components["schemas"]["Check"];
+      };
+      /** @description Its software version. */
+      version: string;
+    };
+    /** @description The outcome, for a participant that asks for it. */
+    OutcomeView: {
+      /**
+       * Format: date-time
+       * @description When it was decided.
+       */
+      decided_at?: string | null;
+      /**
+       * Format: int64
+       * @description Log entry of the decision; also sent to participants as `Hub-Tx-Decision-Index`.
+       */
+      decision_index?: number | null;
+      /**
+       * Format: uuid
+       * @description The transaction.
+       */
+      id: string;
+      /**
+       * @description `committed` or `aborted`, which is final; null while there is no decision: wait, and ask again.
+       * @example committed
+       */
+      outcome: components["schemas"]["TransactionOutcome"] | string | null;
+      /**
+       * @description Its current state.
+       * @example committing
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+    };
+    /** @description The whole hub at a glance. */
+    OverviewView: {
+      /** @description What is wrong, the worst first; at most 100. */
+      findings: components["schemas"]["Finding"][];
+      /** @description How many findings there are. */
+      findings_total: number;
+      messages?: components["schemas"]["MessageCounts"] | null;
+      /** @description Messages accepted and delivered in each minute of the last hour, oldest first. It begins when the answering node started. */
+      minutes: components["schemas"]["MinuteView"][];
+      /** @description Registered services. */
+      services: number;
+    };
+    /**
+     * @description What a participant answers.
+     * @example {
+     *       "state": "prepared"
+     *     }
+     */
+    ParticipantAnswer: {
+      /** @description Why it refuses. `stale_epoch` refuses the call of a former leader. */
+      reason?: string | null;
+      /**
+       * @description What it has done. Without it, the status code alone counts.
+       * @example prepared
+       */
+      state?: components["schemas"]["ParticipantState"] | string | null;
+    };
+    /**
+     * @description What the hub asks of a participant.
+     * @example {
+     *       "branch": "bank",
+     *       "metadata": {
+     *         "order": 7
+     *       },
+     *       "own_metadata": {
+     *         "account": "ada",
+     *         "amount": -5
+     *       },
+     *       "phase": "prepare",
+     *       "transaction_id": "01a32c73-f50e-872a-9309-a0ae352b5666"
+     *     }
+     */
+    ParticipantCall: {
+      /** @description Your part of it. */
+      branch: string;
+      /** @description What all participants are told. */
+      metadata: {
+        [key: string]: unknown;
+      };
+      /** @description What only you are told. */
+      own_metadata?: {
+        [key: string]: unknown;
+      };
+      /**
+       * @description `prepare`, `commit` or `abort`.
+       * @example prepare
+       */
+      phase: components["schemas"]["ParticipantPhase"] | string;
+      /**
+       * Format: uuid
+       * @description The transaction.
+       */
+      transaction_id: string;
+    };
+    /**
+     * @description A participant, and how to call it.
+     * @example {
+     *       "service": "demo"
+     *     }
+     */
+    ParticipantInput: {
+      /** @description Id of its branch, unique within the transaction; default: the service's name. */
+      id?: string | null;
+      /** @description Only this participant is told it, as `own_metadata`; at most 16 KiB. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description Overrides the path that the service registered. */
+      path?: string | null;
+      /** @description Whether it only reads. It then gets no further calls after its vote; default false. */
+      read_only?: boolean | null;
+      /** @description A registered service. It may move or restart during the transaction. */
+      service: string;
+      /**
+       * Format: int32
+       * @description Timeout of one call, in milliseconds.
+       */
+      timeout_ms?: number | null;
+    };
+    /**
+     * @description What a participant is asked to do.
+     * @enum {string}
+     */
+    ParticipantPhase: "prepare" | "commit" | "abort";
+    /**
+     * @description What a participant has done.
+     * @enum {string}
+     */
+    ParticipantState: "working" | "prepared" | "read_only" | "committed" | "aborted";
+    /**
+     * @description Why deliveries to a service are paused.
+     * @enum {string}
+     */
+    PauseReason: "asked" | "gone";
+    /** @description Who paused all transactions, and since when. */
+    PauseView: {
+      /** @description The operator, or the command that recovered the cluster. */
+      by: string;
+      /**
+       * Format: date-time
+       * @description Since when.
+       */
+      since: string;
+    };
+    /** @description Whether transactions are paused. */
+    PausedView: {
+      /** @description While true, participants are not called, and no transaction times out. */
+      paused: boolean;
+    };
+    /**
+     * @description Whether participants and messages have followed a decision.
+     * @enum {string}
+     */
+    Phase2: "done" | "pending" | "split";
+    /** @description All participants voted yes. */
+    PreparedView: {
+      /**
+       * Format: date-time
+       * @description Commit before this time, or the transaction is rolled back; null if it is already committed.
+       */
+      expires_at: string | null;
+      /**
+       * Format: uuid
+       * @description The transaction.
+       */
+      id: string;
+      /** @description Always true: if the transaction cannot commit, the answer is a problem. */
+      prepared: boolean;
+      /**
+       * @description Its current state.
+       * @example prepared
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+    };
+    /** @description The one delivery that a half-open breaker lets through. */
+    ProbeView: {
+      /**
+       * Format: date-time
+       * @description When the node was allowed to send it.
+       */
+      granted_at: string;
+      /**
+       * Format: date-time
+       * @description When its lease ends, whether or not a result was reported.
+       */
+      lease_until: string;
+      /**
+       * Format: int64
+       * @description The node that may send it.
+       */
+      node_id: number;
+    };
+    /** @description A problem as it is written. */
+    Problem: {
+      /**
+       * @description Which bound of the target's backlog is reached: `count`, `bytes` or `age`.
+       * @example count
+       */
+      bound?: components["schemas"]["BacklogBound"] | string | null;
+      /**
+       * @description The stable code; `message-hub explain` shows the cause and the solution.
+       * @example HUB-1003
+       */
+      code: string;
+      /** @description What to do about it, the same for every occurrence of the code. The results of a batch leave it out. */
+      cure?: string | null;
+      /** @description What happened this time. */
+      detail: string;
+      /** @description The fields that are wrong: at most the first 20. */
+      errors?: components["schemas"]["FieldProblem"][];
+      /** @description The path of the request. */
+      instance?: string | null;
+      /** @description The message that the problem is about. */
+      message_id?: string | null;
+      /** @description The messages of a batch whose outcome is unknown, in order; null for one that was refused. */
+      message_ids?: (string | null)[] | null;
+      /** @description The state of the message that did not allow the change. */
+      message_status?: components["schemas"]["MessageStatus"] | string | null;
+      /**
+       * @description `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`, once it is
+       *     decided.
+       */
+      outcome?: components["schemas"]["RequestOutcome"] | string | null;
+      /** @description False: the transaction should have been prepared or committed, but was rolled back. */
+      prepared?: boolean | null;
+      /** @description The result for each message of an atomic batch. */
+      results?: Record<string, unknown>[] | null;
+      /**
+       * Format: int64
+       * @description Milliseconds after which a retry may succeed; also sent as `Retry-After`.
+       */
+      retry_after_ms?: number | null;
+      /**
+       * Format: int32
+       * @description The HTTP status.
+       * @example 422
+       */
+      status: number;
+      /** @description The same for every occurrence of the code. */
+      title: string;
+      /** @description Identifies this request in the log. */
+      trace_id?: string | null;
+      /**
+       * Format: uuid
+       * @description The transaction that the problem is about.
+       */
+      transaction_id?: string | null;
+      /**
+       * @description The current state of the transaction.
+       * @example aborting
+       */
+      transaction_status?: components["schemas"]["TransactionStatus"] | string | null;
+      /**
+       * @description A URN that ends in the code.
+       * @example urn:message-hub:problem:HUB-1003
+       */
+      type: string;
+      /**
+       * @description The limits that were exceeded, as named in `RateLimit-Policy`.
+       * @example [
+       *       "caller"
+       *     ]
+       */
+      "violated-policies"?: string[];
+      /** @description The participants' votes, if they are the cause. */
+      votes?: components["schemas"]["BranchVote"][];
+    };
+    /** @description Whether a node can be stopped. */
+    QuorumView: {
+      /** @description Why. */
+      reason: string;
+      /** @description Whether the cluster would keep its majority. */
+      safe: boolean;
+    };
+    /**
+     * @description How many messages to receive, and for how long.
+     * @example {
+     *       "lease_seconds": 60,
+     *       "max": 10,
+     *       "wait_seconds": 0
+     *     }
+     */
+    ReceiveInput: {
+      /**
+       * Format: int32
+       * @description How long no other consumer gets them; default 30. `extend` gives more time.
+       */
+      lease_seconds?: number | null;
+      /**
+       * Format: int32
+       * @description Most messages; default 1. A response has at most 16 MiB of content and metadata.
+       */
+      max?: number | null;
+      /**
+       * Format: int32
+       * @description How long to wait for the first message; default 0.
+       */
+      wait_seconds?: number | null;
+    };
+    /** @description The messages that a consumer has received. */
+    ReceivedBatch: {
+      /** @description Empty if no message became due in time. */
+      messages: components["schemas"]["ReceivedMessage"][];
+    };
+    /** @description A message under a lease: the body that a push would send, with the end of the lease. */
+    ReceivedMessage: {
+      /**
+       * Format: int32
+       * @description The number of the attempt, from 1. `nack` and `extend` need it.
+       */
+      attempt: number;
+      /** @description Unchanged, as sent. */
+      content: unknown;
+      /**
+       * Format: date-time
+       * @description When the hub accepted it.
+       */
+      created_at: string;
+      /**
+       * Format: uuid
+       * @description Its id, the same on every attempt.
+       */
+      id: string;
+      /**
+       * Format: date-time
+       * @description Without an ack by then, the message is due again.
+       */
+      lease_until: string;
+      /** @description Its type. */
+      message_type: string;
+      /** @description Unchanged, as sent; `{}` if there was none. */
+      metadata: {
+        [key: string]: unknown;
+      };
+      /** @description Its ordering key, if it has one. */
+      ordering_key?: string | null;
+      /**
+       * Format: uuid
+       * @description The id of that publication, the same for all subscribers.
+       */
+      publication_id?: string | null;
+      /** @description The service that sent it. */
+      sender_service: string;
+      /** @description Your service. */
+      target_service: string;
+      /** @description The topic, if this is a copy of a publication. */
+      topic?: string | null;
+      /** @description The trace that it belongs to, as in the header of a push. */
+      traceparent?: string | null;
+      /** @description The state of that trace, as in the header of a push. */
+      tracestate?: string | null;
+    };
+    /** @description A service that was registered or updated. */
+    RegisteredView: {
+      /**
+       * Format: int64
+       * @description Its revision, for `If-Match`.
+       */
+      revision: number;
+      /**
+       * @description Signs its deliveries (Standard Webhooks). Shown only in this answer, and only if the hub made it for a new service.
+       * @example whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw
+       */
+      secret?: string | null;
+      /** @description The service as it is now. */
+      service: components["schemas"]["ServiceView"];
+    };
+    /**
+     * @description A service to register, or to update. `{"name", "url"}` is enough.
+     * @example {
+     *       "name": "inventory",
+     *       "url": "http://10.0.0.5:9000"
+     *     }
+     */
+    RegistrationInput: {
+      breaker?: components["schemas"]["BreakerInput"] | null;
+      delivery?: components["schemas"]["DeliveryInput"] | null;
+      health_check?: components["schemas"]["HealthCheckInput"] | null;
+      /** @description Its instances; those not named here stay as they are. */
+      instances?: components["schemas"]["InstanceInput"][];
+      /** @description Names the manifest that manages it. If left out, an existing service keeps its label. */
+      label?: string | null;
+      /** @description The message types it accepts; all if empty. */
+      message_types?: string[];
+      /** @description Any information for users and tools. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description Its unique name. */
+      name: string;
+      retry?: components["schemas"]["RetryInput"] | null;
+      /**
+       * @description Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead of a random one. For
+       *     an existing service, it must be one of its valid secrets.
+       */
+      signing_secret?: string | null;
+      /** @description Tags for filters. */
+      tags?: string[];
+      transactions?: components["schemas"]["TransactionsInput"] | null;
+      /** @description Short form for a single instance with this URL. */
+      url?: string | null;
+      /** @description Version of the service, for information. */
+      version?: string | null;
+    };
+    /**
+     * @description More time for a transaction.
+     * @example {
+     *       "timeout_seconds": 120
+     *     }
+     */
+    RenewInput: {
+      /**
+       * Format: int32
+       * @description The new timeout, from now on; default: the same as before.
+       */
+      timeout_seconds?: number | null;
+    };
+    /** @description A target's response to a message with `keep_reply`. */
+    ReplyView: {
+      /** @description The body: JSON if it parses, or else a string. Absent if it was longer than 64 KiB, incomplete or not text. */
+      body?: unknown;
+      /**
+       * Format: int32
+       * @description The HTTP status. A consumer's ack counts as 200, and its rejection as 422.
+       */
+      status: number;
+    };
+    /**
+     * @description What is known about the outcome of a request that failed.
+     * @enum {string}
+     */
+    RequestOutcome: "unknown" | "committed" | "aborted";
+    /**
+     * @description Why to reset a breaker, or to return it to automatic mode.
+     * @example {
+     *       "reason": "deployed the fix"
+     *     }
+     */
+    ResetInput: {
+      /** @description The reason for the audit log, 1 to 200 bytes. */
+      reason?: string | null;
+    };
+    /**
+     * @description How a branch was resolved by hand.
+     * @example {
+     *       "note": "booked the refund in the ledger, ticket 4711"
+     *     }
+     */
+    ResolveInput: {
+      /** @description A note for the audit log, 1 to 200 bytes. */
+      note: string;
+    };
+    /**
+     * @description Why an instance gets no calls for a while.
+     * @enum {string}
+     */
+    RestReason: "retry_after" | "hub_fault";
+    /** @description An instance to which a node sends nothing for a while, although the instance may be healthy. */
+    RestView: {
+      /** @description The instance. */
+      instance: string;
+      /**
+       * @description `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a fault of its own.
+       * @example retry_after
+       */
+      reason: components["schemas"]["RestReason"] | string;
+      /**
+       * Format: date-time
+       * @description Until when.
+       */
+      until: string;
+    };
+    /** @description The result of resuming a cluster. */
+    ResumeView: {
+      /** @description Whether this call resumed the cluster. */
+      resumed: boolean;
+      /** @description Whether transactions are still paused. To resume them, call `POST /transactions/resume`. */
+      transactions_paused: boolean;
+    };
+    /** @description How failed deliveries are retried. The delay is `uniform(0, min(cap, base·2^n))`. */
+    RetryInput: {
+      /**
+       * Format: int32
+       * @description First step in milliseconds; default 1,000.
+       */
+      base_ms?: number | null;
+      /**
+       * Format: int32
+       * @description Longest step in milliseconds; default 1 h.
+       */
+      cap_ms?: number | null;
+      /**
+       * Format: int32
+       * @description Retries after the first attempt; default `MAX_RETRIES`.
+       */
+      max_retries?: number | null;
+      /** @description Status codes (300 to 599) that make a dead letter at once. */
+      never_on?: number[];
+      /** @description Additional status codes (300 to 499) that are retried. */
+      retry_on?: number[];
+    };
+    /** @description How failed deliveries are retried. */
+    RetryView: {
+      /**
+       * Format: int32
+       * @description First step in milliseconds.
+       */
+      base_ms: number;
+      /**
+       * Format: int32
+       * @description Longest step in milliseconds.
+       */
+      cap_ms: number;
+      /**
+       * Format: int32
+       * @description Retries after the first attempt; the hub's setting if absent.
+       */
+      max_retries?: number | null;
+      /** @description Status codes that make a dead letter at once. */
+      never_on: number[];
+      /** @description Additional status codes that are retried. */
+      retry_on: number[];
+    };
+    /** @description An instance that may be called. */
+    Route: {
+      /** @description The result of the checks. */
+      health: components["schemas"]["HealthView"] | string;
+      /** @description The instance. */
+      id: string;
+      /** @description Its base URL. */
+      url: string;
+      /**
+       * Format: int32
+       * @description Its share of the calls.
+       */
+      weight: number;
+    };
+    /** @description The instances that may be called. */
+    RoutesView: {
+      /** @description The instances, healthy ones first. */
+      instances: components["schemas"]["Route"][];
+      /** @description Whether so few instances look healthy that all are shown. */
+      protected: boolean;
+      /** @description The service. */
+      service: string;
+    };
+    /**
+     * @description The next signing secret.
+     * @example {}
+     */
+    SecretInput: {
+      /** @description Base64 of 24 to 64 bytes, with or without `whsec_` before it; a random one if left out. */
+      signing_secret?: string | null;
+    };
+    /** @description A new signing secret. */
+    SecretView: {
+      /**
+       * Format: date-time
+       * @description Until when deliveries are also signed with the previous secrets; absent if there were none.
+       */
+      previous_valid_until?: string | null;
+      /**
+       * Format: int64
+       * @description The service's revision.
+       */
+      revision: number;
+      /**
+       * @description The secret. Shown only in this answer.
+       * @example whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw
+       */
+      secret: string;
+    };
+    /** @description Health of a service and each of its instances. */
+    ServiceHealth: {
+      /** @description The instances. */
+      instances: components["schemas"]["InstanceHealth"][];
+      pause?: components["schemas"]["ServicePause"] | null;
+      /** @description Deliveries are paused. */
+      paused: boolean;
+      /** @description Whether so few instances look healthy that all are used, except those under maintenance. */
+      protected: boolean;
+      /** @description The service. */
+      service: string;
+      /** @description Its health. */
+      status: components["schemas"]["ServiceStatus"] | string;
+    };
+    /**
+     * @description How a service gets its messages, or that it is a topic.
+     * @enum {string}
+     */
+    ServiceMode: "push" | "pull" | "topic";
+    /** @description A page of services, sorted by name. */
+    ServicePage: {
+      /** @description The services. */
+      items: components["schemas"]["ServiceView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /** @description Why deliveries to a service are paused. */
+    ServicePause: {
+      /** @description Who paused them, or the instance that answered 410. */
+      by: string;
+      /** @description What they said about it (`Hub-Reason`), or the message that got the 410. */
+      comment?: string | null;
+      /**
+       * @description `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again.
+       * @example gone
+       */
+      reason: components["schemas"]["PauseReason"] | string;
+      /**
+       * Format: date-time
+       * @description Since when.
+       */
+      since: string;
+    };
+    /**
+     * @description Health of a service.
+     * @enum {string}
+     */
+    ServiceStatus: "passing" | "warning" | "critical" | "maintenance";
+    /** @description A service. */
+    ServiceView: {
+      breaker?: components["schemas"]["BreakerSettings"] | null;
+      /**
+       * Format: date-time
+       * @description When it was first registered.
+       */
+      created_at: string;
+      /** @description How messages are delivered. */
+      delivery: components["schemas"]["DeliveryView"];
+      /** @description How instances are checked. */
+      health_check: components["schemas"]["HealthCheckView"];
+      /** @description Its instances. */
+      instances: components["schemas"]["InstanceView"][];
+      /** @description Names the manifest that manages it. */
+      label?: string | null;
+      /** @description The message types it accepts; all if empty. */
+      message_types: string[];
+      /** @description Any information for users and tools. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /**
+       * @description Its unique name.
+       * @example inventory
+       */
+      name: string;
+      pause?: components["schemas"]["ServicePause"] | null;
+      /** @description Whether deliveries are paused. */
+      paused: boolean;
+      /** @description Whether so few instances look healthy that all are used: the fault may be the hub's. */
+      protected: boolean;
+      /** @description How failed deliveries are retried. */
+      retry: components["schemas"]["RetryView"];
+      /**
+       * Format: int64
+       * @description Log index of its last change; also sent as `ETag`.
+       */
+      revision: number;
+      /** @description Its health: that of its healthiest instances. */
+      status: components["schemas"]["ServiceStatus"] | string;
+      /** @description Tags for filters. */
+      tags: string[];
+      /** @description How it takes part in transactions. */
+      transactions: components["schemas"]["TransactionsView"];
+      /**
+       * Format: date-time
+       * @description When it last changed, apart from its health.
+       */
+      updated_at: string;
+      /** @description Version of the service. */
+      version?: string | null;
+    };
+    /** @description The services that match the filter, at one log index. */
+    ServicesWatch: {
+      /**
+       * Format: int64
+       * @description The `index` for the next call; also the `id` of an event.
+       */
+      index: number;
+      /** @description The services, sorted by name. */
+      items: components["schemas"]["ServiceView"][];
+    };
+    /** @description Who calls, and what they may do. */
+    SessionView: {
+      /** @description Whether calls need a token. If they do not, everybody may do everything. */
+      needs_token: boolean;
+      /** @description The token's scopes. */
+      scopes: string[];
+      /** @description The service that the caller speaks for; absent if the subject names none. */
+      service?: string | null;
+      /** @description The token's subject. */
+      subject: string;
+    };
+    /**
+     * @description How bad a finding is. Later is worse.
+     * @enum {string}
+     */
+    Severity: "notice" | "warning" | "critical";
+    /** @description A participant that did not follow the decision. */
+    SplitView: {
+      /** @description Its branch. */
+      branch: string;
+      /**
+       * @description In its words, or the class of its answer.
+       * @example it had rolled back
+       */
+      note: string;
+      /** @description The service. */
+      service: string;
+      /**
+       * @description `heuristic`: it had decided otherwise on its own. `stuck`: its answers make no sense.
+       * @example heuristic
+       */
+      state: components["schemas"]["BranchState"] | string;
+    };
+    /**
+     * @description A vote for or against opening the breaker.
+     * @enum {string}
+     */
+    StandView: "unhealthy" | "healthy";
+    /** @description A restored cluster that has not been resumed yet. */
+    StandstillView: {
+      /**
+       * Format: date-time
+       * @description When the backup was taken.
+       */
+      backup_at: string;
+    };
+    /**
+     * @description The state of a breaker.
+     * @enum {string}
+     */
+    StateView: "closed" | "open" | "half_open";
+    /** @description One step of a transaction. */
+    StepView: {
+      /**
+       * Format: date-time
+       * @description When it happened.
+       */
+      at: string;
+      /** @description The reason, if this step was the decision. */
+      reason?: string | null;
+      /**
+       * @description The state after this step.
+       * @example preparing
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+    };
+    /**
+     * @description Which publications a subscriber gets. A publication must pass both filters.
+     * @example {
+     *       "message_types": [
+     *         "order.*"
+     *       ],
+     *       "metadata": {
+     *         "region": [
+     *           "eu"
+     *         ]
+     *       }
+     *     }
+     */
+    SubscriptionInput: {
+      /** @description Names the manifest that manages it. If left out, an existing subscription keeps its label. */
+      label?: string | null;
+      /** @description Patterns of message types, in which `*` stands for any characters; all types if empty. */
+      message_types?: string[];
+      /** @description Each named entry of the metadata must have one of the listed values. At most 10 names, with 100 values each. */
+      metadata?: {
+        [key: string]: string[];
+      };
+    };
+    /** @description The subscription of a service to a topic. */
+    SubscriptionView: {
+      /** @description Names the manifest that manages it. */
+      label?: string | null;
+      /** @description Patterns of the message types that it gets; all types if empty. */
+      message_types: string[];
+      /** @description Each named entry of the metadata must have one of the listed values. */
+      metadata: {
+        [key: string]: string[];
+      };
+      /** @description The subscriber. */
+      service: string;
+    };
+    /** @description The result of a test message. */
+    TestView: {
+      attempt?: components["schemas"]["AttemptView"] | null;
+      /** @description Why there was no attempt, or what was wrong with it. */
+      error?: string | null;
+      /** @description The test message. */
+      message_id: string;
+      /**
+       * @description Its state when the wait ended.
+       * @example delivered
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
+    /**
+     * @description A topic to create.
+     * @example {
+     *       "label": "shop"
+     *     }
+     */
+    TopicInput: {
+      /** @description Names the manifest that manages it. If left out, an existing topic keeps its label. */
+      label?: string | null;
+    };
+    /** @description A page of topics, sorted by name. */
+    TopicPage: {
+      /** @description The topics. */
+      items: components["schemas"]["TopicView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /** @description A topic. */
+    TopicView: {
+      /**
+       * Format: date-time
+       * @description When it was created.
+       */
+      created_at: string;
+      /** @description Names the manifest that manages it. */
+      label?: string | null;
+      /** @description Its name, which no service has. */
+      name: string;
+      /** @description Whether its fan-out is paused. */
+      paused: boolean;
+      /** @description Its subscriptions, sorted by service. */
+      subscriptions: components["schemas"]["SubscriptionView"][];
+    };
+    /**
+     * @description A transaction to begin. Participants and messages may also join later.
+     * @example {
+     *       "participants": [
+     *         {
+     *           "service": "demo",
+     *           "timeout_ms": 2000
+     *         }
+     *       ],
+     *       "timeout_seconds": 30
+     *     }
+     */
+    TransactionInput: {
+      /**
+       * @description Messages that travel only if it commits, as for `POST /messages`; at most 1,000. The whole request has at
+       *     most 4 MiB.
+       */
+      messages?: components["schemas"]["MessageInput"][];
+      /** @description All participants are told it; at most 4 KiB. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description The participants; at most 100. */
+      participants?: components["schemas"]["ParticipantInput"][];
+      /**
+       * Format: int32
+       * @description How long the transaction may stay active before it is rolled back; default `TRANSACTION_TIMEOUT` (60).
+       */
+      timeout_seconds?: number | null;
+    };
+    /** @description A transaction in a list. */
+    TransactionItem: {
+      /**
+       * Format: date-time
+       * @description When it began.
+       */
+      created_at: string;
+      /**
+       * Format: date-time
+       * @description When it times out and is rolled back; null once it is decided.
+       */
+      expires_at: string | null;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description How many messages belong to it. */
+      messages: number;
+      /**
+       * @description `committed` or `aborted`, which is final; null while there is no decision.
+       * @example committed
+       */
+      outcome: components["schemas"]["TransactionOutcome"] | string | null;
+      /** @description The caller that began it: a token's subject. */
+      owner: string;
+      /** @description The services that take part, in the order in which they joined. */
+      participants: string[];
+      /**
+       * @description Its current state.
+       * @example committing
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+      /** @description The branches that did not follow the decision: settle each by hand, then resolve it. */
+      stuck: string[];
+    };
+    /**
+     * @description How a transaction begins.
+     * @enum {string}
+     */
+    TransactionMode: "one_shot";
+    /**
+     * @description The decision on a transaction.
+     * @enum {string}
+     */
+    TransactionOutcome: "committed" | "aborted";
+    /** @description A page of transactions, oldest first. */
+    TransactionPage: {
+      /** @description The transactions. */
+      items: components["schemas"]["TransactionItem"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+      pause?: components["schemas"]["PauseView"] | null;
+    };
+    /**
+     * @description The state of a transaction.
+     * @enum {string}
+     */
+    TransactionStatus:
+      "active" | "preparing" | "prepared" | "committing" | "committed" | "aborting" | "aborted";
+    /** @description A transaction, with its history. */
+    TransactionView: {
+      /**
+       * Format: int64
+       * @description The term of its last change.
+       */
+      epoch: number;
+      /**
+       * Format: date-time
+       * @description When it times out and is rolled back; null once it is decided.
+       */
+      expires_at: string | null;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description Messages that are delivered only if it commits. */
+      messages: string[];
+      /** @description Unchanged, as sent. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /**
+       * @description `committed` or `aborted`, which is final; null while there is no decision.
+       * @example committed
+       */
+      outcome: components["schemas"]["TransactionOutcome"] | string | null;
+      /** @description The caller that began it: a token's subject. */
+      owner: string;
+      /** @description The participants, in the order in which they joined. */
+      participants: components["schemas"]["BranchView"][];
+      /**
+       * @description Its current state.
+       * @example committed
+       */
+      status: components["schemas"]["TransactionStatus"] | string;
+      /** @description The history, oldest first. */
+      timeline: components["schemas"]["StepView"][];
+      /**
+       * Format: int32
+       * @description How long it may stay active, in seconds, after its start or last renewal.
+       */
+      timeout_seconds: number;
+      /**
+       * Format: int64
+       * @description Rises when participants or messages join; also sent as `ETag`.
+       */
+      version: number;
+    };
+    /**
+     * @description How a service takes part in transactions.
+     * @example {
+     *       "path": "/transactions"
+     *     }
+     */
+    TransactionsInput: {
+      /** @description Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default `/transactions`. */
+      path?: string | null;
+    };
+    /** @description How a service takes part in transactions. */
+    TransactionsView: {
+      /** @description Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. */
+      path: string;
+    };
+    /**
+     * @description Which leadership to hand over.
+     * @example {
+     *       "group": "control"
+     *     }
+     */
+    TransferInput: {
+      /** @description `control` or `messages`. */
+      group: components["schemas"]["Group"];
+      /**
+       * Format: int64
+       * @description The new leader; default: the best other voter.
+       */
+      to?: number | null;
+    };
+    /** @description A leadership that was handed over. */
+    TransferView: {
+      /**
+       * @description The group.
+       * @example control
+       */
+      group: components["schemas"]["Group"] | string;
+      /**
+       * Format: int64
+       * @description Its new leader.
+       */
+      leader: number;
+    };
+    /** @description Which versions the nodes may run, and what remains of an upgrade. */
+    UpgradeView: {
+      /**
+       * @description The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
+       * @example 0.3.0
+       */
+      next_oldest_version: string;
+      /**
+       * @description The oldest version that a node may run. It can read everything that is written.
+       * @example 0.2.0
+       */
+      oldest_version: string;
+      /** @description Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are none. */
+      outdated_nodes: number[];
+    };
+    /**
+     * @description A participant's vote.
+     * @enum {string}
+     */
+    Vote: "prepared" | "read_only" | "no";
+    /** @description One node's vote on the target. */
+    VoteView: {
+      /**
+       * Format: date-time
+       * @description When the node voted.
+       */
+      at: string;
+      /** @description Why the node votes for opening. */
+      cause?: components["schemas"]["CauseView"] | string | null;
+      /** @description The calls behind the vote. */
+      counts: components["schemas"]["CountsView"];
+      /**
+       * Format: int64
+       * @description The node.
+       */
+      node_id: number;
+      /**
+       * Format: date-time
+       * @description The first failure behind a vote for opening, or the newest success behind a vote against it.
+       */
+      since?: string | null;
+      /** @description A vote for or against opening the breaker. */
+      stand: components["schemas"]["StandView"] | string;
+    };
+    /**
+     * @description What a message waits for.
+     * @enum {string}
+     */
+    WaitReason:
+      | "answer"
+      | "transaction"
+      | "sender"
+      | "cluster_resume"
+      | "transactions_resume"
+      | "registration"
+      | "service_resume"
+      | "instance"
+      | "circuit_breaker"
+      | "retry_after"
+      | "hub_fault"
+      | "schedule"
+      | "retry"
+      | "turn"
+      | "replay"
+      | "ack"
+      | "consumer"
+      | "ordering_key"
+      | "fan_out";
+    /** @description What a message waits for. */
+    WaitingFor: {
+      /**
+       * @description A command that ends the wait, or shows more.
+       * @example message-hub breakers reset character
+       */
+      action?: string | null;
+      /** @description The reason as a sentence. */
+      explanation: string;
+      /**
+       * @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`,
+       *     `fan_out`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
+       *     `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
+       *     For a participant also `transactions_resume`.
+       * @example circuit_breaker
+       */
+      reason: components["schemas"]["WaitReason"] | string;
+      /**
+       * Format: date-time
+       * @description When the wait ends by itself; absent if something has to happen first.
+       */
+      until?: string | null;
+    };
+    /**
+     * @description Whether a node's window is known.
+     * @enum {string}
+     */
+    WindowStatus: "seen" | "unused" | "unreachable" | "unsaid";
+    /**
+     * @description One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless
+     *     `status` is `seen`, only `node_id` and `status` are present.
+     */
+    WindowView: {
+      counts?: components["schemas"]["CountsView"] | null;
+      /**
+       * Format: date-time
+       * @description Its newest failure.
+       */
+      last_failure_time?: string | null;
+      /**
+       * Format: date-time
+       * @description Its newest success.
+       */
+      last_success_time?: string | null;
+      /**
+       * Format: int32
+       * @description Most concurrent deliveries from this node.
+       */
+      limit?: number | null;
+      /**
+       * Format: int64
+       * @description The node.
+       */
+      node_id: number;
+      /** @description Instances to which the node sends nothing for a while. To end that, reset the breaker. */
+      resting?: components["schemas"]["RestView"][];
+      /**
+       * Format: date-time
+       * @description Since when the node has seen failures, if it calls the target unhealthy.
+       */
+      since?: string | null;
+      /** @description Whether the node's window is known. */
+      status: components["schemas"]["WindowStatus"] | string;
+      /** @description Why the node calls the target unhealthy; absent if it does not. */
+      unhealthy?: components["schemas"]["CauseView"] | string | null;
+    };
+  };
+  responses: never;
+  parameters: never;
+  requestBodies: never;
+  headers: never;
+  pathItems: never;
+}
+export type $defs = Record<string, never>;
+export type operations = Record<string, never>;

@@ -1,0 +1,192 @@
+/** Runs a call: fails over between the nodes, and retries with the same idempotency key and the same bytes. */
+
+import { randomBytes } from "node:crypto";
+
+import {
+  authorization,
+  inRange,
+  nodeUrls,
+  refuseUnknown,
+  type ClientOptions,
+  type Logger,
+} from "./config.js";
+import {
+  codes,
+  describe,
+  NotAcceptedError,
+  RolledBackError,
+  UnknownOutcomeError,
+  type Problem,
+} from "./errors.js";
+import { DAY_MS, sleep } from "./timers.js";
+
+const INITIAL_BACKOFF_MS = 100;
+const MAX_BACKOFF_MS = 2000;
+/** With less time, an attempt would only turn a certain failure into an unknown outcome. */
+const MIN_ATTEMPT_MS = 250;
+
+export interface Call {
+  body?: unknown;
+  idempotencyKey?: string;
+  /** How long a node may wait before it responds. */
+  waitMs?: number;
+  /** For all attempts; by default, the client's timeout and `waitMs`. */
+  timeoutMs?: number;
+  signal?: AbortSignal;
+}
+
+interface FailedAttempt {
+  problem: Problem;
+  mayHaveSucceeded: boolean;
+  /** Absent if a retry would not help. */
+  retryAfterMs?: number;
+}
+
+/** An idempotency key. It begins with the time, which keeps the hub's index of keys compact. */
+export function newKey(): string {
+  return `${Date.now().toString(16).padStart(12, "0")}-${randomBytes(10).toString("hex")}`;
+}
+
+/** A path in which no segment can act as two, or as `..`. */
+export function path(...segments: string[]): string {
+  if (segments.some((segment) => !segment || segment === "." || segment === "..")) {
+    throw new TypeError("a name must not be empty, '.' or '..'");
+  }
+  return segments.map((segment) => `/${encodeURIComponent(segment)}`).join("");
+}
+
+export class Transport {
+  readonly logger: Logger;
+  readonly #urls: string[];
+  readonly #token: NonNullable<ClientOptions["token"]>;
+  readonly #timeoutMs: number;
+  /** The index of the node that is asked first. */
+  #preferred = 0;
+
+  constructor({ url, token, timeoutMs = 30_000, logger = console, ...rest }: Omit<ClientOptions, "service">) {
+    refuseUnknown(rest);
+    this.logger = logger;
+    this.#urls = nodeUrls(url);
+    this.#token = token ?? process.env.MESSAGE_HUB_TOKEN ?? "";
+    this.#timeoutMs = inRange("timeoutMs", timeoutMs, 1, DAY_MS);
+  }
+
+  async run<T>(method: string, target: string, call: Call = {}): Promise<T> {
+    const { idempotencyKey = newKey(), waitMs = 0, timeoutMs = this.#timeoutMs + waitMs, signal } = call;
+    const body = call.body === undefined ? undefined : JSON.stringify(call.body);
+    const nodes = this.#urls.length;
+    const deadline = performance.now() + timeoutMs;
+    // A node that hangs must leave time for the others.
+    const attemptMs = waitMs + Math.min(timeoutMs, this.#timeoutMs) / nodes;
+    let node = this.#preferred;
+    let problem: Problem = {};
+    let mayHaveSucceeded = false;
+    let retryAfterMs = 0;
+
+    for (let attempts = 1; !signal?.aborted; attempts++) {
+      const headers = {
+        ...(await authorization(this.#token)),
+        ...(body !== undefined && { "content-type": "application/json" }),
+        "idempotency-key": encodeURI(idempotencyKey),
+      };
+      const request = new Request(`${this.#urls[node]}/api/v1${target}`, {
+        method,
+        headers,
+        body,
+        redirect: "manual",
+      });
+      const outcome = await attempt(request, Math.min(attemptMs, deadline - performance.now()), signal);
+      if ("result" in outcome) return outcome.result as T;
+
+      mayHaveSucceeded ||= outcome.mayHaveSucceeded;
+      // What another node has said tells more than a lost connection.
+      if (outcome.problem.status || !problem.code) problem = outcome.problem;
+      if (outcome.retryAfterMs === undefined || signal?.aborted) break;
+      retryAfterMs = Math.max(retryAfterMs, outcome.retryAfterMs);
+      node = this.#preferred = (node + 1) % nodes;
+
+      let delayMs = 0;
+      if (attempts % nodes === 0) {
+        delayMs = Math.max(retryAfterMs, backoffMs(attempts / nodes));
+        retryAfterMs = 0;
+      }
+      const leftMs = deadline - performance.now();
+      if (delayMs + MIN_ATTEMPT_MS >= leftMs) break;
+      if (attempts === 3 * nodes)
+        this.logger.warn(`${problem.detail}; retrying for up to ${Math.round(leftMs / 1000)} s`);
+      await sleep(delayMs, signal);
+    }
+
+    if (problem.code === codes.rolledBack) throw new RolledBackError(describe(problem), problem);
+    const text = signal?.aborted ? "the call was aborted" : describe(problem);
+    const options = signal?.aborted ? { cause: signal.reason as unknown } : undefined;
+    // A refusal says nothing about an earlier attempt: the token may have expired in between.
+    if (mayHaveSucceeded && method !== "GET") {
+      throw new UnknownOutcomeError(`the outcome is unknown: ${text}`, problem, idempotencyKey, options);
+    }
+    throw new NotAcceptedError(text, problem, options);
+  }
+}
+
+function backoffMs(rounds: number): number {
+  return Math.min(INITIAL_BACKOFF_MS * 2 ** (rounds - 1), MAX_BACKOFF_MS) * (0.5 + Math.random() / 2);
+}
+
+async function attempt(
+  request: Request,
+  timeoutMs: number,
+  signal?: AbortSignal,
+): Promise<{ result: unknown } | FailedAttempt> {
+  // Not `AbortSignal.any`: on Node.js 20, it keeps a reference for each call as long as `signal` lives.
+  const controller = new AbortController();
+  const abort = () => controller.abort(new Error("timeout"));
+  const timer = setTimeout(abort, Math.max(timeoutMs, MIN_ATTEMPT_MS));
+  signal?.addEventListener("abort", abort);
+  try {
+    const response = await fetch(request, { signal: controller.signal });
+    const body = parseObject(await response.text());
+    return response.status === 204 || (response.ok && body) ? { result: body } : refusal(response, body);
+  } catch (error) {
+    const cause = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
+    const problem = {
+      detail: `no response from ${new URL(request.url).origin}: ${cause.message || cause.code}`,
+      cure: "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes.",
+    };
+    return { problem, mayHaveSucceeded: !failedToConnect(cause), retryAfterMs: 0 };
+  } finally {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+function failedToConnect({ syscall, code = "" }: NodeJS.ErrnoException): boolean {
+  return (
+    syscall === "connect" ||
+    syscall === "getaddrinfo" ||
+    /ECONNREFUSED|CONNECT_TIMEOUT|CERT|UNABLE_TO_VERIFY/.test(code)
+  );
+}
+
+function parseObject(text: string): object | undefined {
+  try {
+    const value: unknown = JSON.parse(text);
+    return typeof value === "object" && value !== null ? value : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function refusal({ status, url, headers }: Response, body: Problem = {}): FailedAttempt {
+  const isFromHub = String(body.code).startsWith("HUB-");
+  const problem = isFromHub
+    ? body
+    : { status, detail: `${new URL(url).origin} responded with ${status}, but not like a Message Hub` };
+  const mayHaveSucceeded =
+    problem.outcome === "unknown" ||
+    problem.code === codes.keyInProgress ||
+    // A proxy does not know what the node did.
+    (status >= 500 && !(isFromHub && status === 503));
+  if (!mayHaveSucceeded && ![408, 429, 503].includes(status)) return { problem, mayHaveSucceeded };
+  const retryAfterMs = problem.retry_after_ms ?? (Number(headers.get("retry-after")) * 1000 || 0);
+  return { problem, mayHaveSucceeded, retryAfterMs };
+}

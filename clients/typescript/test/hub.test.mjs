@@ -1,0 +1,111 @@
+// The client against a real node.
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { Hub, Receiver } from "message-hub";
+import { HubServer } from "message-hub/testing";
+
+const server = await HubServer.start();
+after(() => server.close());
+
+async function pullService(name) {
+  const hub = server.client(name);
+  await hub.register({ delivery: { mode: "pull" } });
+  return hub;
+}
+
+test("import and require give the same classes", () => {
+  assert.equal(createRequire(import.meta.url)("message-hub").Hub, Hub);
+});
+
+test("the client sends in every way", async () => {
+  const hub = await pullService("shop");
+  await hub.createTopic("orders");
+  await hub.subscribe("orders", { message_types: ["pub*"] });
+  const seen = [];
+  const receiver = new Receiver().on("*", ({ type, content }) => {
+    seen.push(type);
+    return content;
+  });
+  server.consume("shop", receiver);
+
+  await hub.send("shop", "sent", null, { expiresAt: new Date(Date.now() + 600_000) });
+  await hub.publish("orders", "published", null, { orderingKey: "k" });
+  await hub.publish("orders", "filtered", null);
+  await hub.transaction((transaction) => transaction.send("shop", "committed", null));
+  assert.equal(await hub.request("shop", "requested", 0), 0);
+  await assert.rejects(hub.request("shop", "large", "x".repeat(70_000)), {
+    name: "ReplyError",
+    messageStatus: "dead_letter",
+  });
+  await server.waitUntilIdle();
+  assert.deepEqual(seen.sort(), ["committed", "large", "published", "requested", "sent"]);
+});
+
+test("a refusal has its code, fields and cure", async () => {
+  const error = await server
+    .client("a")
+    .send("a", "t", 1, { priority: 10, orderingkey: "a" })
+    .catch((error) => error);
+  assert.equal(error.code, "HUB-1003");
+  assert.deepEqual(error.errors.map(({ pointer }) => pointer).sort(), ["/orderingkey", "/priority"]);
+  assert.match(error.cure, /Correct every field/);
+});
+
+test("a key names one message, whatever the order of the options", async () => {
+  const hub = await pullService("keys");
+  const first = await hub.send("keys", "t", 1, { idempotencyKey: "日本 7", priority: 1, ttlSeconds: 60 });
+  assert.equal(
+    await hub.send("keys", "t", 1, { ttlSeconds: 60, priority: 1, idempotencyKey: "日本 7" }),
+    first,
+  );
+});
+
+test("a request without a reply in time stays open", async () => {
+  const hub = await pullService("slow");
+  await assert.rejects(hub.request("slow", "t", 1, { timeoutMs: 3000 }), {
+    name: "ReplyTimeoutError",
+    messageStatus: "pending",
+  });
+  await assert.rejects(server.waitUntilIdle({ timeoutMs: 100 }), /slow: 1/);
+});
+
+test("a transaction with a participant that has no instance is rolled back", async () => {
+  const hub = server.client("down");
+  await hub.register({});
+  await assert.rejects(
+    hub.transaction((transaction) => transaction.enlist("down")),
+    { name: "RolledBackError" },
+  );
+});
+
+test("an outbox that no transaction holds is an error", async () => {
+  await assert.rejects(
+    server.client("a").outbox(async (outbox) => outbox.send("a", "t", 1)),
+    /nothing was sent/,
+  );
+});
+
+test("a consumer of an unregistered service fails", async () => {
+  await assert.rejects(server.client("nobody").consume(new Receiver().on("*", () => {})), {
+    code: "HUB-1301",
+  });
+});
+
+test("heartbeats register an instance again that was removed", { timeout: 60_000 }, async () => {
+  const hub = server.client("alive");
+  const { service } = await hub.register({
+    url: "HTTP://127.0.0.1:80/hub/",
+    health_check: { kind: "ttl", interval_s: 1 },
+  });
+  await hub.call("DELETE", `/services/alive/instances/${service.instances[0].id}`);
+  let instances;
+  do {
+    await setTimeout(50);
+    ({ instances } = await hub.call("GET", "/services/alive"));
+  } while (instances.length === 0);
+  assert.equal(instances[0].url, service.instances[0].url);
+});
