@@ -1,0 +1,48 @@
+"""Gives each new character 100 gold, and pays for its purchases."""
+
+import os
+import sqlite3
+
+from fastapi import FastAPI, HTTPException
+
+from message_hub import Branch, Message, Participant, Receiver, Reject, SQLiteDatabase
+
+database = SQLiteDatabase("wallet.db")
+with database.transaction() as db:
+    db.execute("CREATE TABLE IF NOT EXISTS wallets (id INTEGER PRIMARY KEY, gold, reserved)")
+
+
+def reserve(branch: Branch, db: sqlite3.Connection) -> None:
+    sql = "UPDATE wallets SET reserved = reserved + :price WHERE id = :id AND gold - reserved >= :price"
+    if not db.execute(sql, branch.own_metadata).rowcount:
+        raise Reject("not enough gold")
+
+
+def pay(branch: Branch, db: sqlite3.Connection) -> None:
+    sql = "UPDATE wallets SET gold = gold - :price, reserved = reserved - :price WHERE id = :id"
+    db.execute(sql, branch.own_metadata)
+
+
+def release(branch: Branch, db: sqlite3.Connection) -> None:
+    db.execute("UPDATE wallets SET reserved = reserved - :price WHERE id = :id", branch.own_metadata)
+
+
+participant = Participant(database, prepare=reserve, commit=pay, abort=release)
+receiver = Receiver(secret=os.environ["WALLET_SECRET"], participant=participant)
+app = FastAPI()
+app.mount("/hub", receiver.asgi())
+
+
+@receiver.on("character.created")
+@database.once
+def open_wallet(message: Message, db: sqlite3.Connection) -> None:
+    db.execute("INSERT INTO wallets VALUES (:id, 100, 0)", message.content)
+
+
+@app.get("/wallets/{id}")
+def show(id: int) -> dict[str, int]:
+    with database.transaction() as db:
+        row = db.execute("SELECT gold, reserved FROM wallets WHERE id = ?", (id,)).fetchone()
+    if row is None:
+        raise HTTPException(404)
+    return {"gold": row[0], "reserved": row[1]}
