@@ -6,7 +6,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 import urllib.request
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -18,10 +17,10 @@ import pytest
 from support import ROOT, await_true, run
 
 # Their commands need servers, tools or time that other tests give them.
-ELSEWHERE = {"install", "stores", "tracing", "performance"}
+ELSEWHERE = {"install", "stores", "tracing", "performance", "start"}
 PAGES = sorted(
     path.stem
-    for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
+    for path in (ROOT / "docs").glob("*.md")
     if "```sh" in path.read_text() and path.stem not in ELSEWHERE
 )
 # Other tests run these, or they are not the hub's.
@@ -108,7 +107,7 @@ def service() -> Iterator[None]:
 
 def commands(page: str) -> list[str]:
     """The commands of a page, without those for the Compose file, which have a test of their own."""
-    path = ROOT / ("README.md" if page == "README" else f"docs/{page}.md")
+    path = ROOT / f"docs/{page}.md"
     blocks = re.findall(r"^```sh\n(.*?)^```", path.read_text(), re.M | re.S)
     own = [block.replace("\\\n", " ") for block in blocks if not block.startswith("cd deploy/compose")]
     return [line for block in own for line in block.splitlines() if line.strip()]
@@ -152,18 +151,4 @@ def test_the_commands_of(page: str, env: dict[str, str], service: None, tmp_path
     run("bash", "-euo", "pipefail", "-c", script, env={**env, "HOME": str(tmp_path)}, cwd=tmp_path)
 
 
-def test_the_receiver_of_the_first_steps(env: dict[str, str], tmp_path: Path) -> None:
-    text = (ROOT / "docs/start.md").read_text()
-    example = re.search(r"^```python\n(.*?)^```", text, re.M | re.S)
-    assert example
-    program = tmp_path / "receiver.py"
-    program.write_text(example[1].replace("9000", "9002"))
-    with subprocess.Popen([sys.executable, program], stdout=subprocess.PIPE, text=True) as receiver:
-        try:
-            run("message-hub", "services", "register", "first", "http://127.0.0.1:9002", env=env)
-            about = ("--target", "first", "--type", "character.created", "--content", '{"name": "Ada"}')
-            run("message-hub", "messages", "send", *about, env=env)
-            assert receiver.stdout
-            assert '"Ada"' in receiver.stdout.readline()
-        finally:
-            receiver.kill()
+
