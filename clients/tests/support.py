@@ -1,0 +1,150 @@
+"""Processes, servers and waits for the tests that every SDK passes."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import httpx
+
+ROOT = Path(__file__).parents[2]
+# .ci/clients has installed the built packages here.
+PROJECT = Path(os.environ["HUB_PROJECT"])
+PACKAGES = PROJECT / "packages"
+SECRET = "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNA"
+OLD_SECRET = "whsec_YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"
+# A user's environment: without what .ci/clients has installed.
+USER_ENV = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {
+    "PATH": os.pathsep.join(
+        folder for folder in os.get_exec_path() if not folder.startswith((str(PROJECT), str(ROOT)))
+    ),
+}
+http = httpx.Client(timeout=120)
+
+
+def until(condition, timeout=120):
+    deadline = time.monotonic() + timeout
+    while not (value := condition()):
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.05)
+    return value
+
+
+def unique_name():
+    return f"s{uuid.uuid4().hex[:12]}"
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.strip()
+
+
+class Process(subprocess.Popen):
+    """A process group whose output goes to a file."""
+
+    def __init__(self, command, folder, env):
+        self.log = folder / f"{unique_name()}.log"
+        with self.log.open("w") as log:
+            super().__init__(command, cwd=folder, env=env, stdout=log, stderr=log, start_new_session=True)
+
+    def output(self):
+        return self.log.read_text(errors="replace")
+
+    def expect(self, pattern, timeout=120):
+        until(lambda: self.poll() is not None or re.search(pattern, self.output()), timeout)
+        found = re.search(pattern, self.output())
+        assert found, f"it ended without printing {pattern}"
+        return found
+
+    def __exit__(self, *error):
+        with suppress(ProcessLookupError):
+            os.killpg(self.pid, signal.SIGKILL)
+        self.wait()
+        print(self.output()[-5000:])
+
+
+def program(name, variant, folder, **env):
+    """Starts one of `programs`. `variant` is the language and the program's argument: `python:asgi`."""
+    language, _, mode = variant.partition(":")
+    runtime, suffix = (sys.executable, "py") if language == "python" else ("node", "mjs")
+    return Process([runtime, PROJECT / f"programs/{name}.{suffix}", mode], folder, os.environ | env)
+
+
+@contextmanager
+def service(server, variant, folder, name=None, lease=60, **env):
+    """Starts and registers the program `service`."""
+    hub = server.client(name or unique_name())
+    if "pull" in variant:
+        hub.register(delivery={"mode": "pull"})
+    env |= {"SERVICE": hub.service, "SECRETS": f"{OLD_SECRET} {SECRET}", "LEASE": str(lease), **server.env}
+    with program("service", variant, folder, **env) as process:
+        process.name = hub.service
+        if "pull" not in variant:
+            port = process.expect(r"port (\d+)\n")[1]
+            process.url = f"http://127.0.0.1:{port}/hub"
+            instances = [{"id": "only", "url": process.url}]
+            hub.register(instances=instances, signing_secret=SECRET, delivery={"timeout_ms": 60_000})
+        yield process
+
+
+@contextmanager
+def http_server(handle):
+    """Calls `handle(path, headers, body)`, and responds with its status. `None` cuts the connection."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            headers = {
+                name.lower(): value
+                for name, value in self.headers.items()
+                if name.lower() not in ("host", "content-length")
+            }
+            if status := handle(self.path, headers, body):
+                self.send_response(status)
+                self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def record_delivery(server, message_type, content, body="envelope", **options):
+    """The headers and the body with which the hub delivers a publication."""
+    calls = []
+    with http_server(lambda _, *call: calls.append(call) or 204) as url:
+        hub = server.client(unique_name())
+        hub.register(url, signing_secret=SECRET, delivery={"body": body})
+        topic = f"{hub.service}.events"
+        hub.create_topic(topic)
+        hub.subscribe(topic)
+        hub.publish(topic, message_type, content, **options)
+        return until(lambda: calls)[0]
+
+
+def message_leader(hub, data):
+    """The URL and the process id of the node that leads the messages."""
+    leader = until(lambda: hub.call("GET", "/cluster")["groups"]["messages"].get("leader"))
+    nodes = [json.loads(path.read_text()) for path in data.glob("*/endpoints.json")]
+    [node] = [
+        node
+        for node in nodes
+        if http.get(f"{node['rest_url'].rstrip('/')}/health").json()["node_id"] == leader
+    ]
+    return node["rest_url"], node["pid"]
+
+
+def kill(pid):
+    os.kill(pid, signal.SIGKILL)
+    until(lambda: not Path(f"/proc/{pid}").exists())

@@ -1,0 +1,49 @@
+"""Long jobs of consumers that run, stop and die."""
+
+import signal
+
+import pytest
+
+from support import service, until
+
+pytestmark = pytest.mark.parametrize("variant", ["python:pull", "python:pull-async", "node:pull"])
+
+
+def test_a_job_outlasts_its_lease_and_survives_the_death_of_its_consumer(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path, lease=9) as first:
+        path = f"/messages/{hub.send(first.name, 'job', 'done')}"
+        first.expect("started done")
+        running = hub.call("GET", f"{path}?wait=11")
+        assert (running["status"], running["retry_count"]) == ("delivering", 0)
+        first.kill()
+        assert first.wait() == -signal.SIGKILL
+    (tmp_path / "done").touch()
+    with service(server, variant, tmp_path, first.name) as second:
+        second.expect("started done")
+        assert hub.call("GET", f"{path}?wait=25")["status"] == "delivered"
+
+
+def test_sigterm_finishes_short_jobs_and_returns_long_ones(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path, lease=300) as consumer:
+        short, long = (hub.send(consumer.name, "job", name) for name in ["short", "long"])
+        consumer.expect("started short")
+        consumer.expect("started long")
+        consumer.terminate()
+        assert hub.call("GET", f"/messages/{short}?wait=1")["status"] == "delivering"
+        (tmp_path / "short").touch()
+        assert consumer.wait(60) == 0
+    assert hub.call("GET", f"/messages/{short}")["status"] == "delivered"
+    returned = hub.call("POST", f"/services/{consumer.name}/receive", {"wait_seconds": 20})["messages"]
+    assert [message["id"] for message in returned] == [long]
+
+
+def test_a_consumer_leases_only_as_many_messages_as_it_runs(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path) as consumer:
+        for _ in range(20):
+            hub.send(consumer.name, "job", "done")
+        until(lambda: consumer.output().count("started") >= 3)
+        backlog = f"/services/{consumer.name}/backlog"
+        assert hub.call("GET", backlog)["in_flight"] == 3
+        (tmp_path / "done").touch()
+        until(lambda: hub.call("GET", backlog)["delivered_total"] == 20)
+        assert consumer.output().count("started") == 20

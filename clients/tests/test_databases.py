@@ -1,0 +1,174 @@
+"""Participants, `once` and the outbox, on SQLite and PostgreSQL."""
+
+import signal
+import sqlite3
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from datetime import datetime, timezone
+from functools import partial
+
+import psycopg
+import pytest
+from owner import owner_label
+from standardwebhooks import Webhook
+
+from message_hub import ReplyError, RolledBackError
+from support import SECRET, http, record_delivery, run, service, unique_name, until
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    login = [f"--env=POSTGRES_{name}=test" for name in ["USER", "PASSWORD", "DB"]]
+    container = run(
+        "docker",
+        "run",
+        "-d",
+        "--rm",
+        "--label",
+        owner_label(),
+        "-p",
+        "127.0.0.1::5432",
+        *login,
+        "message-hub/postgres:17",
+    )
+    try:
+        until(
+            lambda: (
+                subprocess.run(["docker", "exec", container, "pg_isready", "-qh", "127.0.0.1"]).returncode
+                == 0
+            )
+        )
+        yield f"postgresql://test:test@{run('docker', 'port', container, '5432')}/test"
+    finally:
+        run("docker", "rm", "--force", container)
+
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def database(request, tmp_path):
+    """A connection to an empty database, and the environment with which a service uses it."""
+    if request.param == "sqlite":
+        connection, env = sqlite3.connect(tmp_path / "service.db", timeout=30, isolation_level=None), {}
+    else:
+        schema = unique_name()
+        url = f"{request.getfixturevalue('postgres')}?options=-csearch_path%3D{schema}"
+        connection, env = psycopg.connect(url, autocommit=True), {"POSTGRES": url}
+        connection.execute(f"CREATE SCHEMA {schema}")
+    with closing(connection):
+        connection.execute("CREATE TABLE effects (name TEXT)")
+        yield connection, env
+
+
+@pytest.fixture
+def db(database):
+    return database[0]
+
+
+@pytest.fixture(params=["python:asgi", "node:express"])
+def start(request, server, database, tmp_path):
+    return partial(service, server, request.param, tmp_path, **database[1])
+
+
+def effects(db):
+    return sorted(name for (name,) in db.execute("SELECT name FROM effects"))
+
+
+def test_a_participant_passes_the_check_and_runs_each_step_once(server, start, db):
+    with start() as target:
+        server.run("participant", "check", target.url, "--secret", f"whsec_{SECRET}==", "--timeout", "60s")
+    steps = effects(db)
+    [(committed,)] = db.execute("SELECT count(*) FROM hub_branch WHERE state = 'committed'")
+    assert steps.count("commit") == committed > 0
+    assert steps.count("prepare") == committed + steps.count("abort")
+
+
+def test_a_no_leaves_no_change_and_a_yes_survives_a_failed_commit_and_a_restart(hub, start, db, tmp_path):
+    (tmp_path / "commit-fails").touch()
+    with start() as target:
+        with pytest.raises(RolledBackError, match="refused"), hub.transaction() as transaction:
+            transaction.enlist(target.name, {"refuse": True})
+        assert effects(db) == []
+        with hub.transaction() as transaction:
+            transaction.enlist(target.name)
+        target.expect("commit failed")
+    assert effects(db) == ["prepare"]
+    (tmp_path / "commit-fails").unlink()
+    with start(target.name):
+        until(lambda: hub.call("GET", f"/transactions/{transaction.result['id']}")["status"] == "committed")
+    assert effects(db) == ["commit", "prepare"]
+
+
+def test_recover_follows_decisions_and_prune_keeps_undecided_branches(hub, start, db):
+    committed, aborted, undecided = (
+        hub.call("POST", "/transactions", {"timeout_seconds": 600})["id"] for _ in range(3)
+    )
+    hub.call("POST", f"/transactions/{committed}/commit")
+    hub.call("POST", f"/transactions/{aborted}/rollback")
+    unknown = "00000000-0025-8815-92e1-0d3c4fef07c8"
+    with start() as target:
+        for transaction in (committed, aborted, undecided, unknown):
+            db.execute(
+                "INSERT INTO hub_branch (updated_at, tx_id, branch_id, state, epoch, deadline, metadata)"
+                f" VALUES ('2020-01-01', '{transaction}', 'b', 'prepared', 1, '2020-01-01', '[{{}},{{}}]')"
+            )
+        assert hub.request(target.name, "recover", None) == [unknown]
+        assert effects(db) == ["abort", "commit"]
+        db.execute("UPDATE hub_branch SET updated_at = '2020-01-01' WHERE state = 'aborted'")
+        hub.request(target.name, "prune", None)
+    assert {row[0] for row in db.execute("SELECT tx_id FROM hub_branch")} == {committed, undecided, unknown}
+
+
+def test_once_takes_effect_once_across_replicas_and_not_after_a_failure(server, start, db):
+    def post(delivery, target):
+        return http.post(f"{target.url}/messages", headers=delivery[0], content=delivery[1])
+
+    with start() as one, start() as other, ThreadPoolExecutor() as pool:
+        failing = record_delivery(server, "once", "fail")
+        assert [post(failing, one).status_code for _ in range(2)] == [409, 409]
+        first, second = pool.map(partial(post, record_delivery(server, "once", None)), [one, other])
+    assert first.json() == second.json() in (one.pid, other.pid)
+    assert effects(db) == ["once"]
+
+
+def test_an_outbox_delivers_exactly_what_was_committed_wherever_its_sender_dies(server, hub, start, db):
+    sender = unique_name()
+    points = ["held", "committed", "error", "nowhere"]
+    for point in points:
+        server.client(f"{sender}.{point}").register(delivery={"mode": "pull"})
+
+    def order(point):
+        return sender, "outbox", {"at": point, "target": f"{sender}.{point}"}
+
+    def statuses(point):
+        return [
+            message["status"]
+            for message in hub.call("GET", f"/messages?target_service={sender}.{point}")["items"]
+        ]
+
+    for point in ["held", "committed"]:
+        with start(sender) as target:
+            hub.send(*order(point), max_retries=0)
+            target.expect(point)
+            assert target.wait() == -signal.SIGKILL
+        until(lambda point=point: statuses(point) == ["held"] * 2)
+    with start(sender):
+        hub.request(*order("nowhere"))
+        with pytest.raises(ReplyError):
+            hub.request(*order("error"))
+        until(
+            lambda: list(map(statuses, points)) == [["cancelled"] * 2, ["pending"] * 2, [], ["pending"] * 2]
+        )
+    assert effects(db) == ["outbox"] * 2
+
+
+def test_a_check_back_that_comes_first_keeps_the_transaction_from_committing(start, db):
+    with start() as target:
+        now = datetime.now(timezone.utc)
+        headers = {
+            "webhook-id": "late",
+            "webhook-timestamp": str(int(now.timestamp())),
+            "webhook-signature": Webhook(SECRET).sign("late", now, b""),
+        }
+        assert http.get(f"{target.url}/outbox/check", headers=headers).json() == {"state": "aborted"}
+    with pytest.raises((sqlite3.IntegrityError, psycopg.IntegrityError)):
+        db.execute("INSERT INTO hub_outbox (message_id) VALUES ('late')")

@@ -1,0 +1,68 @@
+"""The snippets of the README and of docs/start.md, in an empty project with only the built packages."""
+
+import re
+import socket
+
+import pytest
+
+from support import PACKAGES, PROJECT, ROOT, USER_ENV, Process, run
+
+# They build the program and run the tests, as .ci/run does.
+BUILDS = ("cargo run", "bash .ci/test")
+PRELUDE = """
+trap 'kill -- -$$' ERR
+await() { until "$@"; do sleep 0.1; done; }
+dev() {
+    "$@" --port 0 --no-demo --data "$(mktemp -d -p .)" >dev.log &
+    await grep -qs Ctrl-C dev.log
+    eval "$(grep 'export MESSAGE_HUB_' dev.log)"
+    rm dev.log
+}
+"""
+# What a reader does by hand, and free ports instead of the fixed ones.
+FILLED_IN = [
+    (r"^((npx )?message-hub\S* dev\b.*)", r"dev \1"),
+    (r"^export MESSAGE_HUB_TOKEN=….*", ""),
+    (r"^(.*)# keeps running.*", r"\1 &"),
+    (r"http://127.0.0.1:8200", "${MESSAGE_HUB_URL%%,*}"),
+]
+
+
+def to_script(text, folder):
+    """Saves each file of a page. The script runs its commands, and waits for each output that it shows."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        text = text.replace("9000", str(listener.getsockname()[1]))
+    script = PRELUDE
+    for language, block in re.findall(r"^```(\w*)\n(.*?)^```", text, re.M | re.S):
+        if language in ("python", "ts"):
+            (folder / block.split()[1]).write_text(block)
+        elif language == "text":
+            for line in block.splitlines():
+                pattern = ".*".join(map(re.escape, line.split("…"))).replace("'", r"\x27")
+                script += f"await grep -qP '{pattern}' output\n"
+        elif language == "sh":
+            for pattern, replacement in FILLED_IN:
+                block = re.sub(pattern, replacement, block, flags=re.M)
+            script += "".join(line for line in block.splitlines(keepends=True) if not line.startswith(BUILDS))
+        else:
+            assert language == "mermaid"
+    return f"exec > >(tee output)\n{script}\necho all done"
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/start.md"])
+def test_every_snippet_runs_and_prints_what_the_page_shows(page, tmp_path):
+    (tmp_path / "packages").symlink_to(PACKAGES)
+    script = to_script((ROOT / page).read_text(), tmp_path)
+    assert "await grep -qP" in script
+    with Process(["bash", "-ec", script], tmp_path, USER_ENV | {"PYTHONUNBUFFERED": "1"}) as reader:
+        reader.expect("all done", timeout=540)
+
+
+@pytest.mark.parametrize(
+    ("page", "command"),
+    [("python", ["pytest", "manual_test.py"]), ("typescript", ["node", "--test", "manual.test.mjs"])],
+)
+def test_the_test_in_the_manual_passes(page, command):
+    text = (ROOT / f"docs/{page}.md").read_text()
+    (PROJECT / command[-1]).write_text(re.search(r"## Test\n.*?```\w+\n(.*?)```", text, re.S)[1])
+    assert re.search("1 passed|pass 1", run(*command, cwd=PROJECT))

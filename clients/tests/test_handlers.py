@@ -1,0 +1,66 @@
+"""What a handler gets, and what its result does: for each way to receive."""
+
+from datetime import datetime
+
+import pytest
+
+from message_hub import ReplyError
+from support import service
+
+VARIANTS = [
+    "python:asgi",
+    "python:wsgi",
+    "python:pull",
+    "python:pull-async",
+    "node:express",
+    "node:fetch",
+    "node:pull",
+]
+
+
+@pytest.fixture(scope="module", params=VARIANTS)
+def target(request, server, tmp_path_factory):
+    with service(server, request.param, tmp_path_factory.mktemp("service")) as process:
+        yield process.name
+
+
+def test_a_handler_gets_every_field_of_its_message(hub, target):
+    fields = {"metadata": {"région": "eu"}, "ordering_key": "ada"}
+    seen = hub.request(target, "describe.all", {"name": "日本 🎲"}, timeout=120, **fields)
+    expected = {
+        "type": "describe.all",
+        "content": {"name": "日本 🎲"},
+        "sender": "tester",
+        "attempt": 1,
+        **fields,
+    }
+    assert {name: seen[name] for name in expected} == expected
+    stored = hub.call("GET", f"/messages/{seen['id']}")
+    assert (
+        datetime.fromisoformat(seen["created_at"]).date()
+        == datetime.fromisoformat(stored["created_at"]).date()
+    )
+
+
+def test_the_result_is_the_reply_even_if_it_is_falsy(hub, target):
+    for value in [None, 0, False, [], "7"]:
+        assert hub.request(target, "echo", value) == value
+
+
+def test_a_reply_that_is_too_large_is_an_error_and_not_an_empty_reply(hub, target):
+    with pytest.raises(ReplyError, match="over 64 KiB"):
+        hub.request(target, "echo", "x" * 200_000)
+
+
+@pytest.mark.parametrize(("message_type", "reason"), [("reject", "no thanks"), ("unknown", "no handler")])
+def test_a_rejected_message_is_a_dead_letter_with_its_reason(hub, target, message_type, reason):
+    with pytest.raises(ReplyError, match=reason) as failure:
+        hub.request(target, message_type, None)
+    assert failure.value.message_status == "dead_letter"
+
+
+def test_a_failed_message_is_retried_and_a_bug_stays_out_of_its_attempts(hub, target):
+    for sent in [hub.send(target, "fail-once", how, keep_reply=True) for how in ["retry", "later", "bug"]]:
+        message = hub.call("GET", f"/messages/{sent}?wait=25")
+        assert message["reply"]["body"] == 2
+        assert "password" not in str(message)
