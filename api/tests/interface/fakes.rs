@@ -460,6 +460,13 @@ impl FakeControl {
         self.state.send_replace(machine.view());
         Committed { index: *index, reply }
     }
+
+    /// Moves the state's time forward.
+    pub fn set_clock(&self, now: Timestamp) {
+        let (index, machine) = &mut *self.machine.lock();
+        *index += 1;
+        machine.apply(&Entry { index: *index, term: 1, now, commands: Vec::new() });
+    }
 }
 
 #[async_trait]

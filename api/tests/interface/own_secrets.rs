@@ -1,7 +1,6 @@
 //! Signing secrets that the caller chooses.
 
 use hub_core::error::code;
-use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::time::Timestamp;
 use serde_json::json;
 
@@ -29,8 +28,7 @@ async fn a_registration_neither_changes_a_secret_nor_undoes_a_rotation() {
     harness.call(rotate(SECOND)).await.expect(200);
     harness.call(register(FIRST)).await.expect(200);
 
-    let now = Timestamp::from_millis(NOW_MS + 25 * 3_600_000);
-    harness.fakes.control.machine.lock().1.apply(&Entry { index: 0, term: 1, now, commands: Vec::new() });
+    harness.fakes.control.set_clock(Timestamp::from_millis(NOW_MS + 25 * 3_600_000));
     harness.call(register(FIRST)).await.rejected(code::SECRET_MISMATCH);
     harness.call(register(SECOND)).await.expect(200);
 }

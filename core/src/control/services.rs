@@ -100,7 +100,7 @@ pub(super) fn register(
     }
     if let Some(old) = old {
         let is_valid =
-            |held: &Secret| held.is_valid_at(state.clock) && held.value == registration.fresh_secret;
+            |held: &Secret| held.is_valid_at(state.clock) && held.has_value(&registration.fresh_secret);
         if registration.is_own_secret && !old.secrets.iter().any(is_valid) {
             return Err(Refusal::SecretMismatch);
         }

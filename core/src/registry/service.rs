@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq as _;
 
 use super::{Health, HealthCheck};
 use crate::breaker;
@@ -148,6 +149,12 @@ pub struct Secret {
 }
 
 impl Secret {
+    /// Compares it with a caller's secret, in constant time.
+    #[must_use]
+    pub fn has_value(&self, value: &str) -> bool {
+        self.value.as_bytes().ct_eq(value.as_bytes()).into()
+    }
+
     /// Whether it signs at this time.
     #[must_use]
     pub fn is_valid_at(&self, now: Timestamp) -> bool {
