@@ -49,9 +49,11 @@ impl Manifest {
             strict_booleans: true,
             leading_zero_numbers_as_strings: true,
             with_snippet: false,
+            // Any number of services may share one anchor.
+            budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
         };
-        let manifest: Option<Self> = serde_saphyr::from_str_with_options(text, options)
-            .map_err(|error| error.render_with_formatter(&serde_saphyr::UserMessageFormatter))?;
+        let manifest: Option<Self> =
+            serde_saphyr::from_str_with_options(text, options).map_err(|error| describe(&error, text))?;
         let manifest = manifest.unwrap_or_default();
         manifest.check()?;
         Ok(manifest)
@@ -118,6 +120,18 @@ impl SubscriptionFilters {
                 .collect(),
             label: None,
         }
+    }
+}
+
+/// The parser's error, and the invisible cause that text from a web page often has.
+fn describe(error: &serde_saphyr::Error, text: &str) -> String {
+    let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+    let message = message
+        .replace("mapping start", "entries such as `name: value`")
+        .replace("sequence start", "a list such as `[a, b]`");
+    match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(index) => format!("{message}; line {} has a non-breaking space", index + 1),
+        None => message,
     }
 }
 

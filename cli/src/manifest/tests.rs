@@ -57,6 +57,9 @@ fn a_mistake_is_refused_with_its_place() {
         ("services:\n  a: {}\n  a: {}", "line 3"),
         ("services:\n  Not A Name: {}", "line 2"),
         ("topics: [a]\n---\ntopics: [b]", "document"),
+        ("label:\u{a0}a", "line 1 has a non-breaking space"),
+        ("services: {a: {subscriptions: [t]}}", "`name: value` at line 1"),
+        ("topics: a", "`[a, b]` at line 1"),
         ("services: {a: {name: b}}", "services.a.name"),
         ("services: {a: {subscriptions: {t: {message_type: [x]}}}}", "message_type"),
         (
@@ -99,4 +102,11 @@ fn an_export_reads_back_unchanged_whatever_its_texts_hold() {
     odd["metadata"] = texts.iter().map(|text| (*text, *text)).collect();
     let manifest = to_manifest(&Registry::new(vec![from_value(odd).unwrap()], Vec::new()), None);
     assert_eq!(Manifest::parse(&serde_saphyr::to_string(&manifest).unwrap()).unwrap(), manifest);
+}
+
+#[test]
+fn many_services_share_their_settings_through_one_anchor() {
+    let aliases: String = (0..200).map(|number| format!("  s{number}: {{<<: *shared}}\n")).collect();
+    let manifest = Manifest::parse(&format!("services:\n  a: &shared {{tags: [x]}}\n{aliases}")).unwrap();
+    assert_eq!(json!(manifest)["services"]["s199"], json!({"tags": ["x"]}));
 }
