@@ -148,8 +148,7 @@ def test_an_outbox_delivers_exactly_what_was_committed_wherever_its_sender_dies(
     for point in ["held", "committed"]:
         with start(sender) as target:
             hub.send(*order(point), max_retries=0)
-            target.expect(point)
-            assert target.wait() == -signal.SIGKILL
+            assert target.wait(120) == -signal.SIGKILL
         until(lambda point=point: statuses(point) == ["held"] * 2)
     with start(sender):
         hub.request(*order("nowhere"))

@@ -1,7 +1,6 @@
 """The snippets of the README and of docs/start.md, in an empty project with only the built packages."""
 
 import re
-import socket
 
 import pytest
 
@@ -19,7 +18,7 @@ dev() {
     rm dev.log
 }
 """
-# What a reader does by hand, and free ports instead of the fixed ones.
+# What a reader does by hand, and free ports for the nodes.
 FILLED_IN = [
     (r"^((npx )?message-hub\S* dev\b.*)", r"dev \1"),
     (r"^export MESSAGE_HUB_TOKEN=….*", ""),
@@ -30,8 +29,6 @@ FILLED_IN = [
 
 def to_script(text, folder):
     """Saves each file of a page. The script runs its commands, and waits for each output that it shows."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        text = text.replace("9000", str(listener.getsockname()[1]))
     script = PRELUDE
     for language, block in re.findall(r"^```(\w*)\n(.*?)^```", text, re.M | re.S):
         if language in ("python", "ts"):

@@ -36,10 +36,8 @@ def test_a_handler_gets_every_field_of_its_message(hub, target):
     }
     assert {name: seen[name] for name in expected} == expected
     stored = hub.call("GET", f"/messages/{seen['id']}")
-    assert (
-        datetime.fromisoformat(seen["created_at"]).date()
-        == datetime.fromisoformat(stored["created_at"]).date()
-    )
+    skew = datetime.fromisoformat(seen["created_at"]) - datetime.fromisoformat(stored["created_at"])
+    assert abs(skew.total_seconds()) < 1
 
 
 def test_the_result_is_the_reply_even_if_it_is_falsy(hub, target):

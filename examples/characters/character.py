@@ -45,7 +45,7 @@ def create(character: NewCharacter) -> dict[str, Any]:
         raise HTTPException(422, error.reply) from error
 
     # An outbox: the event goes out if, and only if, the row is committed.
-    with hub.outbox() as outbox, database.transaction(outbox) as db:
+    with database.outbox(hub) as (db, outbox):
         row = (character.name, json.dumps(sheet))
         id = db.execute("INSERT INTO characters (name, sheet) VALUES (?, ?)", row).lastrowid
         event = {"id": id, "name": character.name}
@@ -55,7 +55,7 @@ def create(character: NewCharacter) -> dict[str, Any]:
 
 @app.patch("/characters/{id}")
 def rename(id: int, change: Name) -> dict[str, Any]:
-    with hub.outbox() as outbox, database.transaction(outbox) as db:
+    with database.outbox(hub) as (db, outbox):
         if not db.execute("UPDATE characters SET name = ? WHERE id = ?", (change.name, id)).rowcount:
             raise HTTPException(404)
         event = {"id": id, "name": change.name}

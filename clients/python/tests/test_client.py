@@ -55,6 +55,15 @@ def test_a_block_that_fails_or_is_misused_sends_nothing(hub):
     assert hub.call("GET", "/messages")["items"] == []
 
 
+def test_an_outbox_warns_once_if_the_hub_cannot_call_its_sender(hub, hub_server, caplog):
+    pushed = hub_server.client("pushed")
+    pushed.register("http://127.0.0.1:1")
+    for sender in (hub, hub, hub_server.client("unregistered"), pushed):
+        with sender.outbox():
+            pass
+    assert [line.split()[0] for line in caplog.messages if "stay held" in line] == ["shop", "unregistered"]
+
+
 def test_a_consumer_of_an_unregistered_service_fails(hub_server):
     receiver = Receiver()
     receiver.on("*")(print)

@@ -65,20 +65,16 @@ receiver.on(
 );
 
 receiver.on("outbox", async ({ content }) => {
-  const reach = (point) => {
-    if (content.at !== point) return;
-    console.log(point);
-    process.kill(process.pid, "SIGKILL");
+  const dieAt = (point) => content.at === point && process.kill(process.pid, "SIGKILL");
+  const dying = Object.create(database);
+  dying.transaction = async (work) => {
+    await database.transaction((db) => work(db).then(() => dieAt("held")));
+    dieAt("committed");
   };
-  await hub.outbox(async (outbox) => {
+  await dying.outbox(hub, async (db, outbox) => {
+    await effect(db, "outbox");
     for (const number of [1, 2]) outbox.send(content.target, "number", number, { orderingKey: "k" });
-    if (content.at === "held") await outbox.hold();
-    reach("held");
-    await database.transaction(async (db) => {
-      await effect(db, "outbox");
-      if (content.at === "error") throw new Reject("error");
-    }, outbox);
-    reach("committed");
+    if (content.at === "error") throw new Reject("error");
   });
 });
 

@@ -7,6 +7,8 @@ import signal
 import socket
 import sys
 import time
+from contextlib import contextmanager
+from copy import copy
 from dataclasses import asdict
 from pathlib import Path
 
@@ -83,22 +85,28 @@ def once(message, db):
 
 @receiver.on("outbox")
 def with_outbox(message):
-    def reach(point):
-        if message.content["at"] == point:
-            say(point)
-            os.kill(os.getpid(), signal.SIGKILL)
+    point = message.content["at"]
 
-    with hub.outbox() as outbox:
+    @contextmanager
+    def dying_commit():
+        with database.transaction() as db:
+            yield db
+            die_if(point == "held")
+        die_if(point == "committed")
+
+    dying = copy(database)
+    dying.transaction = dying_commit
+    with dying.outbox(hub) as (db, outbox):
+        db.execute("INSERT INTO effects VALUES ('outbox')")
         for number in (1, 2):
             outbox.send(message.content["target"], "number", number, ordering_key="k")
-        if message.content["at"] == "held":
-            outbox.hold()
-        reach("held")
-        with database.transaction(outbox) as db:
-            db.execute("INSERT INTO effects VALUES ('outbox')")
-            if message.content["at"] == "error":
-                raise Reject("error")
-        reach("committed")
+        if point == "error":
+            raise Reject("error")
+
+
+def die_if(condition):
+    if condition:
+        os.kill(os.getpid(), signal.SIGKILL)
 
 
 options = {"lease_seconds": int(os.environ["LEASE"]), "shutdown_timeout": 6, "concurrency": 3}

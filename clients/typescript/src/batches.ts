@@ -1,6 +1,7 @@
 /** Messages that a callback collects, to send them with a local or a distributed transaction. */
 
-import { NotAcceptedError } from "./errors.js";
+import { codes, HubError, NotAcceptedError } from "./errors.js";
+import { stringify } from "./json.js";
 import { toInput, type MessageOptions } from "./message.js";
 import type { Schemas } from "./schema.js";
 import { path, type Transport } from "./transport.js";
@@ -12,7 +13,7 @@ abstract class Batch {
   protected readonly messages: object[] = [];
   protected isClosed = false;
 
-  constructor(private readonly sender: string) {}
+  constructor(protected readonly sender: string) {}
 
   /** Adds a message to a service. */
   send(target: string, type: string, content: unknown, options: MessageOptions = {}): void {
@@ -27,7 +28,7 @@ abstract class Batch {
   protected add(items: object[], item: object): void {
     this.requireOpen();
     // A copy, because the caller may change its objects afterwards.
-    items.push(JSON.parse(JSON.stringify(item)) as object);
+    items.push(JSON.parse(stringify(item)) as object);
   }
 
   protected requireOpen(): void {
@@ -79,13 +80,28 @@ export class Outbox extends Batch {
     return [...this.#ids];
   }
 
+  /**
+   * Warns if no check-back can arrive. A token that may not read the registration leaves that open.
+   * @internal
+   */
+  async checkSender(): Promise<void> {
+    const hasNoUrl = await this.transport
+      .run<Schemas["ServiceView"]>("GET", path("services", this.sender), { timeoutMs: 3000 })
+      .then(
+        ({ instances }) => instances.length === 0,
+        (error: unknown) => error instanceof HubError && error.code === codes.noService,
+      );
+    if (hasNoUrl)
+      this.transport.logger.warn(
+        `${this.sender} has no registered URL: after a crash, its messages stay held`,
+      );
+  }
+
   /** @internal */
   async confirm(): Promise<void> {
     this.isClosed = true;
     if (this.#ids.length < this.messages.length) {
-      throw new Error(
-        "nothing was sent: pass the outbox to `database.transaction` and await it, or call `hold`",
-      );
+      throw new Error("nothing was sent, even if you have committed: await `hold` before the commit");
     }
     try {
       for (const id of this.#ids) await this.transport.run("POST", path("messages", id, "confirm"));

@@ -1,6 +1,7 @@
 /** The SDK's tables in the service's own database: handled messages, held messages and branches. */
 
 import type { Outbox } from "./batches.js";
+import type { Hub } from "./hub.js";
 import { encodeReply, type Handler, type Message } from "./message.js";
 import { DAY_MS } from "./timers.js";
 
@@ -18,16 +19,21 @@ export type SqlValue = string | number | null;
 
 /** Commits the SDK's records together with the service's own changes. */
 export abstract class Database<Connection> {
-  /** Commits when `work` ends, together with the messages of `outbox`. An error rolls it back. */
-  transaction<T>(work: (connection: Connection) => T | Promise<T>, outbox?: Outbox): Promise<T> {
-    return this.begin(async (connection) => {
-      const result = await work(connection);
-      for (const id of (await outbox?.hold()) ?? []) {
-        // Fails if a check-back came first, and has dropped the message.
-        await this.execute(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", [id]);
-      }
-      return result;
-    });
+  /** Commits when `work` ends. An error rolls it back. */
+  abstract transaction<T>(work: (connection: Connection) => T | Promise<T>): Promise<T>;
+
+  /** A transaction with messages that are delivered if, and only if, it commits. */
+  outbox<T>(hub: Hub, work: (connection: Connection, outbox: Outbox) => T | Promise<T>): Promise<T> {
+    return hub.outbox((outbox) =>
+      this.transaction(async (connection) => {
+        const result = await work(connection, outbox);
+        for (const id of await outbox.hold()) {
+          // Fails if a check-back came first, and has dropped the message.
+          await this.execute(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", [id]);
+        }
+        return result;
+      }),
+    );
   }
 
   /** Runs a handler in one transaction with the record of its message. A repeat gets the first reply. */
@@ -35,7 +41,7 @@ export abstract class Database<Connection> {
     handler: (message: Message<Content>, connection: Connection) => unknown,
   ): Handler<Content> {
     return (message) =>
-      this.begin(async (connection): Promise<unknown> => {
+      this.transaction(async (connection): Promise<unknown> => {
         // The update locks the row against a concurrent repeat.
         let [{ reply }] = await this.query<[{ reply: string | null }]>(
           connection,
@@ -57,7 +63,7 @@ export abstract class Database<Connection> {
   /** Deletes old records, except prepared branches. The default outlasts the hub's dead letters. */
   prune({ olderThanDays = 40 } = {}): Promise<void> {
     const cutoff = [new Date(Date.now() - olderThanDays * DAY_MS).toISOString().replace("T", " ")];
-    return this.begin(async (connection) => {
+    return this.transaction(async (connection) => {
       await this.execute(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff);
       await this.execute(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff);
       await this.execute(
@@ -73,7 +79,7 @@ export abstract class Database<Connection> {
    * @internal
    */
   outboxState(messageId: string): Promise<string> {
-    return this.begin(async (connection) => {
+    return this.transaction(async (connection) => {
       const [{ state }] = await this.query<[{ state: string }]>(
         connection,
         `INSERT INTO hub_outbox (message_id, state) VALUES (?, 'aborted')
@@ -93,6 +99,4 @@ export abstract class Database<Connection> {
 
   /** @internal */
   abstract execute(connection: Connection, sql: string, values: SqlValue[]): unknown;
-
-  protected abstract begin<T>(work: (connection: Connection) => Promise<T>): Promise<T>;
 }

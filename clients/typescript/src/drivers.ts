@@ -38,7 +38,7 @@ export class SQLiteDatabase<Connection extends SQLiteConnection> extends Databas
   }
 
   /** Transactions share the connection, so they take turns. */
-  protected async begin<T>(work: (connection: Connection) => Promise<T>): Promise<T> {
+  async transaction<T>(work: (connection: Connection) => T | Promise<T>): Promise<T> {
     if (this.#enclosing.getStore()?.isOpen)
       throw new Error("a nested transaction would wait for ever: use the connection of the outer one");
     const result = this.#previous.then(async () => {
@@ -86,7 +86,7 @@ export class PostgresDatabase<Client extends PostgresClient> extends Database<Cl
     connect: () => Promise<Client>,
   ): Promise<PostgresDatabase<Client>> {
     const database = new PostgresDatabase(connect);
-    await database.begin(async (client) => {
+    await database.transaction(async (client) => {
       // Replicas start at the same time, and their role may lack the right to create tables.
       await client.query("SELECT pg_advisory_xact_lock(hashtext('message_hub_tables'))");
       for (const [name, columns] of Object.entries(TABLES)) {
@@ -109,7 +109,7 @@ export class PostgresDatabase<Client extends PostgresClient> extends Database<Cl
     return this.query(client, sql, values);
   }
 
-  protected async begin<T>(work: (client: Client) => Promise<T>): Promise<T> {
+  async transaction<T>(work: (client: Client) => T | Promise<T>): Promise<T> {
     const client = await this.connect();
     let isBroken = false;
     const markBroken = () => void (isBroken = true);

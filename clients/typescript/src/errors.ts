@@ -106,7 +106,9 @@ export function describe({ code, detail = "", errors = [], votes = [], results, 
     ...errors
       .filter((error) => !detail.includes(error.detail))
       .map((error) => `${error.pointer}: ${error.detail}`),
-    ...votes.filter((vote) => vote.reason).map((vote) => `${vote.branch}: ${vote.reason}`),
+    ...votes
+      .filter((vote) => !detail.includes(vote.reason ?? ""))
+      .map((vote) => `${vote.branch}: ${vote.reason}`),
     ...((results ?? []) as Problem[]).filter((result) => result.code !== codes.batchRefused).map(describe),
     ...(cure ? [cure] : []),
   ].join("\n  ");

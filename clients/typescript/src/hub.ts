@@ -26,6 +26,7 @@ export class Hub {
   readonly service: string;
   readonly #transport: Transport;
   #heartbeats: AbortController | undefined;
+  #senderCheck: Promise<void> | undefined;
 
   constructor({ service, ...options }: ClientOptions) {
     if (!service) throw new TypeError('name your service: new Hub({ service: "shop" })');
@@ -96,9 +97,10 @@ export class Hub {
     await new Consumer(this.#transport, this.service, receiver.handlers, options).run();
   }
 
-  /** Runs `work`, whose messages are delivered if, and only if, its local transaction commits. */
+  /** An outbox for a transaction that `work` commits itself. `Database.outbox` does that for you. */
   async outbox<T>(work: (outbox: Outbox) => Promise<T>): Promise<T> {
     const outbox = new Outbox(this.service, this.#transport);
+    await (this.#senderCheck ??= outbox.checkSender());
     // After an error, the commit may still have happened. Only the check-back can tell.
     const result = await work(outbox);
     await outbox.confirm();

@@ -41,12 +41,10 @@ export class Retry extends Error {
   override name = "Retry";
   readonly afterSeconds: number | undefined;
 
-  constructor({
-    reason = "the handler asked for a retry",
-    afterSeconds,
-  }: { reason?: string; afterSeconds?: number } = {}) {
-    super(reason);
-    this.afterSeconds = afterSeconds;
+  constructor(options: { reason?: string; afterSeconds?: number } = {}) {
+    if (typeof options !== "object") throw new TypeError("write new Retry({ reason, afterSeconds })");
+    super(options.reason ?? "the handler asked for a retry");
+    this.afterSeconds = options.afterSeconds;
   }
 }
 

@@ -54,7 +54,12 @@ export class Participant<Connection, Own = Metadata> {
   constructor(
     private readonly database: Database<Connection>,
     private readonly steps: ParticipantSteps<Connection, Own>,
-  ) {}
+  ) {
+    // Otherwise, this would show only after a yes, and leave the transaction stuck.
+    for (const name of ["prepare", "commit", "abort"] as const) {
+      if (typeof steps[name] !== "function") throw new TypeError(`a participant needs the function ${name}`);
+    }
+  }
 
   /**
    * Asks the hub about prepared branches past their deadline, and follows its decisions.

@@ -26,7 +26,8 @@ export interface ReceiverOptions {
   /** Answers check-backs about an outbox. */
   database?: Database<unknown>;
   /** Answers the calls of transactions. */
-  participant?: Participant<unknown, unknown>;
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- `unknown` would spread to an inline participant.
+  participant?: Participant<unknown, any>;
   /** Default: `console`. */
   logger?: Logger;
 }
@@ -49,6 +50,7 @@ export class Receiver {
     ...rest
   }: ReceiverOptions = {}) {
     refuseUnknown(rest);
+    if (database instanceof Promise) throw new TypeError("database is a promise: await it");
     this.handlers = new Handlers(inbox, logger);
     this.#secrets = [secret].flat();
     this.#database = database;
@@ -77,7 +79,7 @@ export class Receiver {
       return await this.#answer(verifier.read(headers, body));
     } catch (error) {
       if (error instanceof WebhookVerificationError) {
-        this.#logger.warn(`refused a call with a wrong signature: ${error.message}`);
+        this.#logger.warn(`refused a call (${error.message}): is \`secret\` the service's signing secret?`);
         return errorResponse(401, error.message);
       }
       if (error instanceof Reject) return errorResponse(422, error.message);

@@ -18,6 +18,7 @@ import {
   UnknownOutcomeError,
   type Problem,
 } from "./errors.js";
+import { stringify } from "./json.js";
 import { DAY_MS, sleep } from "./timers.js";
 
 const INITIAL_BACKOFF_MS = 100;
@@ -73,7 +74,7 @@ export class Transport {
 
   async run<T>(method: string, target: string, call: Call = {}): Promise<T> {
     const { idempotencyKey = newKey(), waitMs = 0, timeoutMs = this.#timeoutMs + waitMs, signal } = call;
-    const body = call.body === undefined ? undefined : JSON.stringify(call.body);
+    const body = call.body === undefined ? undefined : stringify(call.body);
     const nodes = this.#urls.length;
     const deadline = performance.now() + timeoutMs;
     // A node that hangs must leave time for the others.

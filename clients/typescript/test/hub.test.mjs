@@ -89,6 +89,29 @@ test("an outbox that no transaction holds is an error", async () => {
   );
 });
 
+test("an outbox warns once if the hub cannot call its sender", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const worker = await pullService("worker");
+  const pushed = server.client("pushed");
+  await pushed.register({ url: "http://127.0.0.1:1" });
+  for (const hub of [worker, worker, server.client("unregistered"), pushed]) await hub.outbox(async () => {});
+  assert.deepEqual(
+    warn.mock.calls.map((call) => call.arguments[0].split(" ")[0]),
+    ["worker", "unregistered"],
+  );
+});
+
+test("content that JSON would empty is refused", async () => {
+  const hub = server.client("a");
+  for (const value of [Promise.resolve(1), new Map([[1, 2]]), new Set([1]), NaN]) {
+    await assert.rejects(hub.send("a", "t", { value }), TypeError);
+    await assert.rejects(
+      hub.transaction((transaction) => transaction.enlist("a", { value })),
+      TypeError,
+    );
+  }
+});
+
 test("a consumer of an unregistered service fails", async () => {
   await assert.rejects(server.client("nobody").consume(new Receiver().on("*", () => {})), {
     code: "HUB-1301",

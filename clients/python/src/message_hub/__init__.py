@@ -2,7 +2,7 @@
 
 from ._async_client import AsyncHub
 from ._batches import AsyncOutbox, Outbox, Transaction
-from ._calls import MessageOptions
+from ._calls import MessageOptions, ServiceSettings
 from ._client import Hub
 from ._database import Database, PostgresDatabase, SQLiteDatabase
 from ._errors import (
@@ -40,6 +40,7 @@ __all__ = [
     "Retry",
     "RolledBackError",
     "SQLiteDatabase",
+    "ServiceSettings",
     "Transaction",
     "UnknownOutcomeError",
 ]

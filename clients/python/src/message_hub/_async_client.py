@@ -9,7 +9,7 @@ from typing_extensions import Self, Unpack
 
 from . import _calls
 from ._batches import AsyncOutbox, Transaction
-from ._calls import Call, MessageOptions, ReplyWait
+from ._calls import Call, MessageOptions, ReplyWait, ServiceSettings
 from ._config import Config, Token
 from ._consumer import Consumer
 from ._errors import HubError
@@ -35,6 +35,7 @@ class AsyncHub:
         self._config = Config.load(url, token, timeout, ca_file)
         self._transport = AsyncTransport(self._config)
         self._heartbeats = Heartbeats(self._config)
+        self._has_used_outbox = False
 
     async def send(
         self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]
@@ -74,7 +75,7 @@ class AsyncHub:
                 raise
         return wait.reply()
 
-    async def register(self, url: str | None = None, **settings: Any) -> RegisteredView:
+    async def register(self, url: str | None = None, **settings: Unpack[ServiceSettings]) -> RegisteredView:
         """Registers this service, with an instance at `url`. `settings` are those of the REST API.
 
         If the service has a health check of the kind `ttl`, heartbeats run until the client is closed.
@@ -112,8 +113,9 @@ class AsyncHub:
         await consumer.run(stop, shutdown_timeout)
 
     def outbox(self) -> AsyncOutbox:
-        """A block whose messages are delivered if, and only if, a local transaction commits."""
-        return AsyncOutbox(self.service, self._transport)
+        """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
+        is_first, self._has_used_outbox = not self._has_used_outbox, True
+        return AsyncOutbox(self.service, self._transport, check_sender=is_first)
 
     @asynccontextmanager
     async def transaction(

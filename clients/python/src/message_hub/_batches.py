@@ -9,9 +9,9 @@ from typing_extensions import Self, Unpack
 
 from . import _calls
 from ._calls import Call, MessageOptions
-from ._errors import HubError, NotAcceptedError
+from ._errors import NO_SERVICE, HubError, NotAcceptedError
 from ._transport import AsyncTransport, Transport
-from .types import DecidedView
+from .types import DecidedView, ServiceView
 
 logger = logging.getLogger("message_hub")
 
@@ -77,6 +77,15 @@ class Transaction(_Batch):
 class _HeldBatch(_Batch):
     _ids: list[str] | None = None
 
+    def _sender_call(self) -> Call:
+        return Call("GET", _calls.path("services", self._sender), timeout=3)
+
+    def _on_sender(self, result: ServiceView | HubError) -> None:
+        """Warns if no check-back can arrive. A token that may not read the registration leaves that open."""
+        has_no_url = result.code == NO_SERVICE if isinstance(result, HubError) else not result["instances"]
+        if has_no_url:
+            logger.warning("%s has no registered URL: after a crash, its messages stay held", self._sender)
+
     def _hold_call(self) -> Call | None:
         self._require_open()
         self._is_closed = True
@@ -96,16 +105,17 @@ class _HeldBatch(_Batch):
         if error is not None or not self._messages:
             return []
         if self._ids is None:
-            raise RuntimeError("nothing was sent: pass the outbox to `database.transaction`, or call `hold`")
+            raise RuntimeError("nothing was sent, even if you have committed: call `hold` before the commit")
         return [Call("POST", _calls.path("messages", message_id, "confirm")) for message_id in self._ids]
 
 
 class Outbox(_HeldBatch):
     """Messages that are delivered if, and only if, a local transaction commits."""
 
-    def __init__(self, sender: str, transport: Transport) -> None:
+    def __init__(self, sender: str, transport: Transport, check_sender: bool) -> None:
         super().__init__(sender)
         self._transport = transport
+        self._check_sender = check_sender
 
     def hold(self) -> list[str]:
         """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
@@ -113,6 +123,11 @@ class Outbox(_HeldBatch):
         return self._on_held(self._transport.run(call)) if call else []
 
     def __enter__(self) -> Self:
+        if self._check_sender:
+            try:
+                self._on_sender(self._transport.run(self._sender_call()))
+            except HubError as error:
+                self._on_sender(error)
         return self
 
     def __exit__(self, error_type: object, *_: object) -> None:
@@ -126,9 +141,10 @@ class Outbox(_HeldBatch):
 class AsyncOutbox(_HeldBatch):
     """`Outbox` for `AsyncHub`."""
 
-    def __init__(self, sender: str, transport: AsyncTransport) -> None:
+    def __init__(self, sender: str, transport: AsyncTransport, check_sender: bool) -> None:
         super().__init__(sender)
         self._transport = transport
+        self._check_sender = check_sender
 
     async def hold(self) -> list[str]:
         """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
@@ -136,6 +152,11 @@ class AsyncOutbox(_HeldBatch):
         return self._on_held(await self._transport.run(call)) if call else []
 
     async def __aenter__(self) -> Self:
+        if self._check_sender:
+            try:
+                self._on_sender(await self._transport.run(self._sender_call()))
+            except HubError as error:
+                self._on_sender(error)
         return self
 
     async def __aexit__(self, error_type: object, *_: object) -> None:

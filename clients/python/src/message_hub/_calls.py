@@ -10,7 +10,15 @@ from typing import Any, TypedDict
 from urllib.parse import quote, urlsplit
 
 from ._errors import ReplyError, ReplyTimeoutError
-from .types import RegisteredView
+from .types import (
+    BreakerInput,
+    DeliveryInput,
+    HealthCheckInput,
+    InstanceInput,
+    RegisteredView,
+    RetryInput,
+    TransactionsInput,
+)
 
 _MAX_WAIT = 60
 # Time for the hub to store a request, before it begins to wait for the reply.
@@ -30,6 +38,22 @@ class MessageOptions(TypedDict, total=False):
     expires_at: datetime | str
     max_retries: int
     keep_reply: bool
+
+
+class ServiceSettings(TypedDict, total=False):
+    """The optional fields of a registration, as the REST API names them."""
+
+    signing_secret: str
+    delivery: DeliveryInput
+    retry: RetryInput
+    health_check: HealthCheckInput
+    breaker: BreakerInput
+    transactions: TransactionsInput
+    instances: Sequence[InstanceInput]
+    message_types: Sequence[str]
+    metadata: Mapping[str, Any]
+    tags: Sequence[str]
+    version: str
 
 
 def new_key() -> str:
@@ -88,7 +112,9 @@ def subscribe(
     )
 
 
-def register(service: str, url: str | None, settings: Mapping[str, Any]) -> Call:
+def register(service: str, url: str | None, settings: ServiceSettings) -> Call:
+    if url is None and not settings:
+        raise ValueError('register needs a URL, or delivery={"mode": "pull"}')
     return Call("POST", "/services/register", {"name": service, "url": url, **settings})
 
 

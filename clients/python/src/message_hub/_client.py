@@ -10,7 +10,7 @@ from typing_extensions import Self, Unpack
 
 from . import _calls
 from ._batches import Outbox, Transaction
-from ._calls import Call, MessageOptions, ReplyWait
+from ._calls import Call, MessageOptions, ReplyWait, ServiceSettings
 from ._config import Config, Token
 from ._consumer import Consumer
 from ._errors import HubError
@@ -40,6 +40,7 @@ class Hub:
         self._config = Config.load(url, token, timeout, ca_file)
         self._transport = Transport(self._config)
         self._heartbeats = Heartbeats(self._config)
+        self._has_used_outbox = False
 
     def send(self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]) -> str:
         """Sends a message to a service. Returns its id once it is durable."""
@@ -77,7 +78,7 @@ class Hub:
                 raise
         return wait.reply()
 
-    def register(self, url: str | None = None, **settings: Any) -> RegisteredView:
+    def register(self, url: str | None = None, **settings: Unpack[ServiceSettings]) -> RegisteredView:
         """Registers this service, with an instance at `url`. `settings` are those of the REST API.
 
         If the service has a health check of the kind `ttl`, heartbeats run until the client is closed.
@@ -124,8 +125,9 @@ class Hub:
         asyncio.run(run())
 
     def outbox(self) -> Outbox:
-        """A block whose messages are delivered if, and only if, a local transaction commits."""
-        return Outbox(self.service, self._transport)
+        """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
+        is_first, self._has_used_outbox = not self._has_used_outbox, True
+        return Outbox(self.service, self._transport, check_sender=is_first)
 
     @contextmanager
     def transaction(

@@ -8,10 +8,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import datetime, timedelta, timezone
-from typing import Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from ._batches import Outbox
 from ._message import Message, encode_reply
+
+if TYPE_CHECKING:
+    from ._client import Hub
 
 
 class _Connection(Protocol):
@@ -43,12 +46,16 @@ class Database(ABC, Generic[ConnectionT]):
 
     _placeholder = "?"
 
+    @abstractmethod
+    def transaction(self) -> AbstractContextManager[ConnectionT]:
+        """Commits when the block ends. An exception rolls it back."""
+
     @contextmanager
-    def transaction(self, outbox: Outbox | None = None) -> Iterator[ConnectionT]:
-        """Commits when the block ends, together with the messages of `outbox`. An exception rolls it back."""
-        with self._begin() as connection:
-            yield connection
-            for message_id in outbox.hold() if outbox else []:
+    def outbox(self, hub: "Hub") -> Iterator[tuple[ConnectionT, Outbox]]:
+        """A transaction with messages that are delivered if, and only if, it commits."""
+        with hub.outbox() as outbox, self.transaction() as connection:
+            yield connection, outbox
+            for message_id in outbox.hold():
                 # Fails if a check-back came first, and has dropped the message.
                 self._query(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", message_id)
 
@@ -57,7 +64,7 @@ class Database(ABC, Generic[ConnectionT]):
         require_sync(handler)
 
         def run(message: Message) -> Any:
-            with self._begin() as connection:
+            with self.transaction() as connection:
                 # The update locks the row against a concurrent repeat.
                 [(reply,)] = self._query(
                     connection,
@@ -77,7 +84,7 @@ class Database(ABC, Generic[ConnectionT]):
     def prune(self, older_than: timedelta = timedelta(days=40)) -> None:
         """Deletes old records, except prepared branches. The default outlasts the hub's dead letters."""
         cutoff = (datetime.now(timezone.utc) - older_than).isoformat(" ")
-        with self._begin() as connection:
+        with self.transaction() as connection:
             self._query(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff)
             self._query(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff)
             self._query(
@@ -86,7 +93,7 @@ class Database(ABC, Generic[ConnectionT]):
 
     def _outbox_state(self, message_id: str) -> str:
         """`committed` or `aborted`. The row for `aborted` keeps a slow transaction from committing later."""
-        with self._begin() as connection:
+        with self.transaction() as connection:
             [(state,)] = self._query(
                 connection,
                 "INSERT INTO hub_outbox (message_id, state) VALUES (?, 'aborted')"
@@ -104,9 +111,6 @@ class Database(ABC, Generic[ConnectionT]):
         rows = cursor.fetchall() if cursor.description else []
         return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
 
-    @abstractmethod
-    def _begin(self) -> AbstractContextManager[ConnectionT]: ...
-
 
 class SQLiteDatabase(Database[sqlite3.Connection]):
     """A file of SQLite 3.35 or newer. Each transaction has its own connection."""
@@ -115,12 +119,12 @@ class SQLiteDatabase(Database[sqlite3.Connection]):
         if path in ("", ":memory:"):
             raise ValueError("SQLiteDatabase needs a file, because each transaction has its own connection")
         self._path = path
-        with self._begin() as connection:
+        with self.transaction() as connection:
             for name in _TABLES:
                 self._create_table(connection, name)
 
     @contextmanager
-    def _begin(self) -> Iterator[sqlite3.Connection]:
+    def transaction(self) -> Iterator[sqlite3.Connection]:
         with closing(sqlite3.connect(self._path, timeout=30)) as connection, connection:
             connection.execute("PRAGMA foreign_keys = ON")
             connection.execute("BEGIN IMMEDIATE")
@@ -134,7 +138,7 @@ class PostgresDatabase(Database[PostgresConnectionT]):
 
     def __init__(self, connect: Callable[[], AbstractContextManager[PostgresConnectionT]]) -> None:
         self._connect = connect
-        with self._begin() as connection:
+        with self.transaction() as connection:
             # Replicas start at the same time, and their role may lack the right to create tables.
             self._query(connection, "SELECT pg_advisory_xact_lock(hashtext('message_hub_tables'))")
             for name in _TABLES:
@@ -142,6 +146,6 @@ class PostgresDatabase(Database[PostgresConnectionT]):
                     self._create_table(connection, name)
 
     @contextmanager
-    def _begin(self) -> Iterator[PostgresConnectionT]:
+    def transaction(self) -> Iterator[PostgresConnectionT]:
         with self._connect() as connection, connection.transaction():
             yield connection

@@ -74,7 +74,9 @@ def describe(problem: Mapping[str, Any]) -> str:
         if one["detail"] not in detail
     ]
     lines += [
-        f"{vote['branch']}: {vote['reason']}" for vote in problem.get("votes", []) if vote.get("reason")
+        f"{vote['branch']}: {vote['reason']}"
+        for vote in problem.get("votes", [])
+        if (vote.get("reason") or "") not in detail
     ]
     lines += [describe(result) for result in problem.get("results", []) if result["code"] != BATCH_REFUSED]
     if "cure" in problem:

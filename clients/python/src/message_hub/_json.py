@@ -1,7 +1,9 @@
 """JSON as the SDK writes it."""
 
 import json
-from datetime import datetime
+from datetime import date
+from decimal import Decimal
+from uuid import UUID
 
 
 def dumps(value: object) -> str:
@@ -12,6 +14,8 @@ def dumps(value: object) -> str:
 
 
 def _encode(value: object) -> str:
-    if isinstance(value, datetime):
+    if isinstance(value, UUID | Decimal):
+        return str(value)
+    if isinstance(value, date):
         return value.isoformat()
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")

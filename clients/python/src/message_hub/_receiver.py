@@ -95,7 +95,7 @@ def _delivered(reply: str) -> Response:
 
 def _failed(error: Exception, headers: dict[str, str]) -> Response:
     if isinstance(error, WebhookVerificationError):
-        logger.warning("refused a call with a wrong signature: %s", error)
+        logger.warning("refused a call (%s): is `secret` the service's signing secret?", error)
         return Response.error(401, str(error))
     if isinstance(error, Reject):
         return Response.error(422, str(error))
