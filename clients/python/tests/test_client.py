@@ -44,6 +44,16 @@ def test_a_request_without_a_reply_in_time_stays_open(hub, hub_server):
         hub_server.wait_until_idle(0.1)
 
 
+def test_a_request_fails_over_from_a_node_that_hangs(hub, hub_server):
+    receiver = Receiver()
+    receiver.on("t")(lambda message: 7)
+    hub_server.consume("shop", receiver)
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        url = [f"127.0.0.1:{hanging.getsockname()[1]}", hub_server.url]
+        assert Hub("a", url=url, timeout=12).request("shop", "t", 1, timeout=12) == 7
+        assert hanging.accept()[0].recv(4) == b"POST"
+
+
 def test_a_block_that_fails_or_is_misused_sends_nothing(hub):
     with pytest.raises(KeyError), hub.transaction() as transaction:
         transaction.send("shop", "t", 1)

@@ -6,11 +6,11 @@ import { newKey, type Call, type Transport } from "./transport.js";
 
 type Outcome = Schemas["MessageOutcomeView"];
 
-const MAX_WAIT_SECONDS = 60;
+const MAX_WAIT_MS = 60_000;
 /** Time for the hub to store a request, before it begins to wait for the reply. */
 const ACCEPT_MS = 3000;
 
-/** Repeats a send until its message has ended, because the hub waits for only a minute at a time. */
+/** Repeats a send until its message has ended. Short waits leave time to fail over if a node hangs. */
 export async function awaitReply(transport: Transport, send: Call, timeoutMs: number): Promise<unknown> {
   const idempotencyKey = send.idempotencyKey ?? newKey();
   const deadline = performance.now() + timeoutMs;
@@ -18,7 +18,7 @@ export async function awaitReply(transport: Transport, send: Call, timeoutMs: nu
   do {
     const leftMs = deadline - performance.now();
     if (outcome && leftMs <= 0) throw new ReplyTimeoutError(outcome);
-    const wait = Math.min(Math.ceil(leftMs / 1000), MAX_WAIT_SECONDS);
+    const wait = Math.ceil(Math.min(leftMs, timeoutMs / 3, MAX_WAIT_MS) / 1000);
     const call = { ...send, idempotencyKey, waitMs: wait * 1000, timeoutMs: leftMs + ACCEPT_MS };
     try {
       outcome = await transport.run<Outcome>("POST", `/messages?wait=${wait}`, call);

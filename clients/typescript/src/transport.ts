@@ -25,6 +25,8 @@ const INITIAL_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 2000;
 /** With less time, an attempt would only turn a certain failure into an unknown outcome. */
 const MIN_ATTEMPT_MS = 250;
+/** The codes of errors about a node's certificate. */
+const UNTRUSTED = /CERT|UNABLE_TO_VERIFY/;
 
 export interface Call {
   body?: unknown;
@@ -151,7 +153,9 @@ async function attempt(
     const cause = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
     const problem = {
       detail: `no response from ${new URL(request.url).origin}: ${cause.message || cause.code}`,
-      cure: "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes.",
+      cure: UNTRUSTED.test(cause.code ?? "")
+        ? "If the nodes use your own certificate authority, name it in NODE_EXTRA_CA_CERTS."
+        : "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes.",
     };
     return { problem, mayHaveSucceeded: !failedToConnect(cause), retryAfterMs: 0 };
   } finally {
@@ -164,7 +168,8 @@ function failedToConnect({ syscall, code = "" }: NodeJS.ErrnoException): boolean
   return (
     syscall === "connect" ||
     syscall === "getaddrinfo" ||
-    /ECONNREFUSED|CONNECT_TIMEOUT|CERT|UNABLE_TO_VERIFY/.test(code)
+    /ECONNREFUSED|CONNECT_TIMEOUT/.test(code) ||
+    UNTRUSTED.test(code)
   );
 }
 

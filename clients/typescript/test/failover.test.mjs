@@ -54,6 +54,14 @@ test("a node that hangs leaves time for the next, which is then asked first", as
   assert.equal(hanging.mock.callCount(), 1);
 });
 
+test("a request fails over from a node that hangs", async (t) => {
+  const hub = await client(t, [
+    () => {},
+    (_, response) => response.end('{"status":"delivered","reply":{"body":7}}'),
+  ]);
+  assert.equal(await hub.request("b", "t", 1, { timeoutMs: 6000 }), 7);
+});
+
 test("an abort has an unknown outcome only once the request is under way", async (t) => {
   const controller = new AbortController();
   const hub = await client(t, [() => controller.abort()]);

@@ -138,12 +138,13 @@ def _address(url: str) -> tuple[object, ...]:
 
 
 class ReplyWait:
-    """Repeats a send until its message has ended, because the hub waits for only a minute at a time."""
+    """Repeats a send until its message has ended. Short waits leave time to fail over if a node hangs."""
 
     def __init__(self, call: Call, timeout: float) -> None:
         if timeout <= 0:
             raise ValueError("timeout must be more than 0 seconds")
         self._call = call
+        self._max_wait = min(timeout / 3, _MAX_WAIT)
         self._deadline = time.monotonic() + timeout
         # The last response; empty until the hub has accepted the message.
         self.outcome: dict[str, Any] = {}
@@ -152,7 +153,7 @@ class ReplyWait:
         left = self._deadline - time.monotonic()
         if self.outcome and (left <= 0 or not self._is_open()):
             return None
-        wait = min(math.ceil(left), _MAX_WAIT)
+        wait = math.ceil(min(left, self._max_wait))
         return replace(self._call, path=f"/messages?wait={wait}", wait=wait, timeout=left + _ACCEPT_TIME)
 
     def timeout_error(self) -> ReplyTimeoutError:

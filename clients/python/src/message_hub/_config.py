@@ -5,6 +5,7 @@ import re
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import httpx
 
@@ -52,7 +53,7 @@ class Config:
     def ssl_context(self) -> ssl.SSLContext:
         context = httpx.create_ssl_context()
         if self.ca_file:
-            context.load_verify_locations(self.ca_file)
+            context.load_verify_locations(Path(self.ca_file).expanduser().resolve(strict=True))
         return context
 
 

@@ -29,6 +29,8 @@ _MAX_BACKOFF = 2
 # With less time, an attempt would only turn a certain failure into an unknown outcome.
 _MIN_ATTEMPT_TIME = 0.25
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+_UNREACHABLE = "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes."
+_UNTRUSTED = "If the nodes use your own certificate authority, name it in MESSAGE_HUB_CA_FILE."
 
 
 class Failover:
@@ -103,7 +105,7 @@ class Failover:
             cause = str(error) or type(error).__name__
             self._problem = {
                 "detail": f"no response from {self._config.urls[self._node]}: {cause}",
-                "cure": "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes.",
+                "cure": _UNTRUSTED if "CERTIFICATE_VERIFY_FAILED" in cause else _UNREACHABLE,
             }
         return self._next_delay()
 
