@@ -149,6 +149,3 @@ def test_the_commands_of(page: str, env: dict[str, str], service: None, tmp_path
     assert told
     script = "\n".join([prelude, "set -x", *told])
     run("bash", "-euo", "pipefail", "-c", script, env={**env, "HOME": str(tmp_path)}, cwd=tmp_path)
-
-
-
