@@ -31,6 +31,7 @@ mod messages;
 mod migrate;
 mod output;
 mod overview;
+mod pages;
 mod participant;
 mod queues;
 mod recover;

@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::Failure;
 use super::args::Format;
+use super::{Exit, Failure};
 
 /// A column of a table, or a line of one item: its title and the JSON pointer to its value.
 pub(crate) type Column = (&'static str, &'static str);
@@ -218,6 +218,12 @@ pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line).map_err(Failure::failed)?;
     Ok(matches!(line.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// Says that a command ends because it was not confirmed. What remains is the exit code.
+pub(crate) fn report_declined() -> Failure {
+    note("nothing was changed");
+    Failure::Reported(Exit::Refused)
 }
 
 /// The error of a call without its reference to `errors`: what this field of the answer holds is in the lines below.

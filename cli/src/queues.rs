@@ -11,11 +11,12 @@ use hub_node::config::{ServeFlags, file_name};
 use hub_node::error::CodedError;
 use hub_storage::rabbitmq::QueueKind;
 use hub_storage::rabbitmq::admin::{Admin, ServiceQueues};
-use message_hub_client::{Call, Client, push_query};
+use message_hub_client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::args::ClientArgs;
+use super::pages::read_all;
 use super::{Exit, Failure, Output, config, output};
 
 /// See, make and empty the queues of the broker at RABBITMQ_URL.
@@ -126,14 +127,6 @@ async fn purge(
     Err(Failure::Reported(Exit::Refused))
 }
 
-/// A page of the registered services.
-#[derive(Deserialize)]
-struct ServicePage {
-    items: Vec<ServiceEntry>,
-    #[serde(default)]
-    next_cursor: Option<String>,
-}
-
 #[derive(Deserialize)]
 struct ServiceEntry {
     name: ServiceName,
@@ -150,21 +143,9 @@ async fn selected_services(client: &Client, named: Vec<ServiceName>) -> Result<V
     if !named.is_empty() {
         return Ok(named);
     }
-    let mut names = Vec::new();
-    let mut cursor = None::<String>;
-    loop {
-        let mut path = "/api/v1/services?limit=500".to_owned();
-        if let Some(cursor) = &cursor {
-            push_query(&mut path, "cursor", cursor);
-        }
-        let page: ServicePage = client.send(Call::get(path)).await?.json()?;
-        let pushed = page.items.into_iter().filter(|service| service.delivery.mode == DeliveryMode::Push);
-        names.extend(pushed.map(|service| service.name));
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            return Ok(names);
-        }
-    }
+    let services: Vec<ServiceEntry> = read_all(client, "/api/v1/services?limit=500").await?;
+    let pushed = services.into_iter().filter(|service| service.delivery.mode == DeliveryMode::Push);
+    Ok(pushed.map(|service| service.name).collect())
 }
 
 fn show(printer: Output, queues: &[ServiceQueues]) -> Result<(), Failure> {

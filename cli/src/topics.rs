@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::args::ClientArgs;
 use super::messages::PageArgs;
-use super::{Exit, Failure, Output, arg_parsers, completers, output};
+use super::{Failure, Output, arg_parsers, completers, output};
 
 const BASE: &str = "/api/v1/topics";
 const SUBSCRIPTION_TITLES: [&str; 3] = ["SUBSCRIBER", "TYPES", "METADATA"];
@@ -106,8 +106,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 && output::can_prompt()
                 && !output::confirm(&format!("Delete {topic} with all its subscriptions?"))?
             {
-                output::note("nothing was changed");
-                return Err(Failure::Reported(Exit::Refused));
+                return Err(output::report_declined());
             }
             client.send(Call::delete(name.path())).await?;
             output::note(&format!("deleted {topic}. Copies that exist are still delivered"));

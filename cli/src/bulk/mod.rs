@@ -14,7 +14,7 @@ use message_hub_client::{Call, Client, MessageView};
 use serde::Deserialize;
 
 use crate::output::{self, Column, one_line};
-use crate::{Exit, Failure, Output, unregistered};
+use crate::{Failure, Output, unregistered};
 
 /// The messages that a job is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,8 +115,7 @@ pub(crate) async fn run(
     }
     warn_if_rejected(client, kind, &request).await;
     if !request.options.yes && !confirm(kind, &request, &preview)? {
-        output::note("nothing was changed");
-        return Err(Failure::Reported(Exit::Refused));
+        return Err(output::report_declined());
     }
     let job = client.send(job_call(false)).await?;
     follow::follow(client, output, kind, job).await

@@ -141,8 +141,7 @@ fn confirm_pruning() -> Result<(), Failure> {
     if output::confirm("Apply these changes, and remove what is marked with -?")? {
         return Ok(());
     }
-    output::note("nothing was changed");
-    Err(Failure::Reported(Exit::Refused))
+    Err(output::report_declined())
 }
 
 async fn execute(client: &Client, changes: &[PlannedChange]) -> Result<(), Failure> {

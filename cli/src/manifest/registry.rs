@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::ServiceName;
 use hub_core::registry::{DeliverySettings, HealthCheck, Service};
-use message_hub_client::{Call, Client, Error, push_query};
-use serde::de::DeserializeOwned;
+use message_hub_client::{Client, Error};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Fields;
 use super::file::SubscriptionFilters;
+use crate::pages::read_all;
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
@@ -54,7 +54,10 @@ pub(super) struct RegisteredSubscription {
 
 impl Registry {
     pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        Ok(Self::new(read_all(client, "/api/v1/services").await?, read_all(client, "/api/v1/topics").await?))
+        Ok(Self::new(
+            read_all(client, "/api/v1/services?limit=1000").await?,
+            read_all(client, "/api/v1/topics?limit=1000").await?,
+        ))
     }
 
     pub(super) fn new(services: Vec<RegisteredService>, topics: Vec<RegisteredTopic>) -> Self {
@@ -113,22 +116,4 @@ fn without_defaults(value: &Value, default: &Value) -> Option<Value> {
     let mut fields = fields.clone();
     fields.retain(|name, value| defaults.get(name) != Some(value));
     (!fields.is_empty()).then(|| fields.into())
-}
-
-async fn read_all<T: DeserializeOwned>(client: &Client, list: &str) -> Result<Vec<T>, Error> {
-    #[derive(Deserialize)]
-    struct ListPage<T> {
-        items: Vec<T>,
-        next_cursor: Option<String>,
-    }
-    let first = format!("{list}?limit=1000");
-    let mut path = first.clone();
-    let mut items = Vec::new();
-    loop {
-        let page: ListPage<T> = client.send(Call::get(path)).await?.json()?;
-        items.extend(page.items);
-        let Some(cursor) = page.next_cursor else { return Ok(items) };
-        path = first.clone();
-        push_query(&mut path, "cursor", &cursor);
-    }
 }

@@ -4,7 +4,7 @@ use hub_core::id::InstanceId;
 use message_hub_client::{Call, segment};
 
 use super::{Name, service_path};
-use crate::{Exit, Failure, output};
+use crate::{Failure, output};
 
 /// Remove a service, or one instance of it.
 #[derive(Debug, clap::Args)]
@@ -47,8 +47,7 @@ impl Deregister {
         if output::confirm(&format!("Remove {name}?"))? {
             return Ok(());
         }
-        output::note("nothing was changed");
-        Err(Failure::Reported(Exit::Refused))
+        Err(output::report_declined())
     }
 
     /// What was removed.
