@@ -5,6 +5,8 @@ mod shape;
 pub use shape::{Fields, Shape, first_items, shape_of};
 
 use std::borrow::Cow;
+use std::fmt::Display;
+use std::str::FromStr;
 
 use hub_core::error::{FieldError, code};
 use hub_core::json::{parse_integer, pointer};
@@ -69,6 +71,15 @@ pub fn read_valid<'a, T>(
 ) -> Result<T, Problem> {
     let (value, errors) = read_fields(body, read)?;
     if errors.is_empty() { Ok(value) } else { Err(Problem::fields(errors)) }
+}
+
+/// JSON text from the control state, to be shown as it is. It was checked before it was stored.
+///
+/// # Errors
+/// `INTERNAL` if it is not JSON.
+pub fn stored(text: &str) -> Result<&RawValue, Problem> {
+    serde_json::from_str(text)
+        .map_err(|error| Problem::internal().with_cause(format!("a stored text is not JSON: {error}")))
 }
 
 /// A parse error as a problem, with line and column.
@@ -178,13 +189,29 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes a field with `take`, and reports it if it is missing.
-    fn required<T>(&mut self, name: &str, take: impl FnOnce(&mut Self, &str) -> Option<T>) -> Option<T> {
+    pub fn required<T>(&mut self, name: &str, take: impl FnOnce(&mut Self, &str) -> Option<T>) -> Option<T> {
         let before = self.errors.len();
         let value = take(self, name);
         if value.is_none() && self.errors.len() == before && !self.not_an_object {
             self.invalid(name, "is required");
         }
         value
+    }
+
+    /// Takes a string that is a `T`.
+    pub fn parsed<T: FromStr<Err: Display>>(&mut self, name: &str) -> Option<T> {
+        self.text(name)?.parse().map_err(|error: T::Err| self.invalid(name, error.to_string())).ok()
+    }
+
+    /// Takes a string that is the word for one of `values`.
+    pub fn choice<T: Copy>(&mut self, name: &str, values: &[T], word: fn(T) -> &'static str) -> Option<T> {
+        let text = self.text(name)?;
+        let found = values.iter().copied().find(|value| word(*value) == text);
+        if found.is_none() {
+            let words: Vec<_> = values.iter().copied().map(word).collect();
+            self.invalid(name, format!("must be {}", words.join(" or ")));
+        }
+        found
     }
 
     /// Takes an object whose values are strings, in its order; duplicate names are reported.

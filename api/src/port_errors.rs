@@ -11,6 +11,7 @@ use hub_core::port::{AcceptRefusal, BacklogBound, ClusterError, ProposeError, Re
 use hub_core::registry::DeliveryMode;
 use hub_core::topic::MAX_SUBSCRIBERS;
 use hub_core::transaction::{self, MAX_PARTICIPANT_METADATA_TOTAL};
+use hub_core::{saga, schedule};
 
 use crate::problem::Problem;
 
@@ -138,6 +139,8 @@ impl From<Refusal> for Problem {
                 Self::new(code::BREAKER_EPOCH, format!("the breaker is at epoch {current}"))
             }
             Refusal::Transaction(refused) => refused.into(),
+            Refusal::Saga(refused) => refused.into(),
+            Refusal::Schedule(refused) => refused.into(),
             Refusal::NoJob => Self::new(code::NO_JOB, "no job here has this number, or it is forgotten"),
             Refusal::TooManyJobs => {
                 let detail = format!("{MAX_RUNNING} jobs run: wait until one ends, or stop one");
@@ -217,6 +220,33 @@ impl From<transaction::Refused> for Problem {
                 let detail = format!("{open} of its branches belong to transactions that have not ended");
                 Self::new(code::BRANCHES_OPEN, detail).retry_after(RETRY_AFTER_SLOW)
             }
+        }
+    }
+}
+
+impl From<saga::Refused> for Problem {
+    fn from(refused: saga::Refused) -> Self {
+        use saga::Refused as R;
+        let problem = |code| Self::new(code, refused.to_string());
+        match refused {
+            R::Missing => problem(code::NO_SAGA),
+            R::TooMany => problem(code::TOO_MANY_SAGAS).retry_after(RETRY_AFTER),
+            R::KeyReused => problem(code::KEY_REUSED),
+            R::PastPivot | R::NotStuck { .. } | R::OtherMove | R::NotPivot => problem(code::SAGA_CONFLICT),
+        }
+    }
+}
+
+impl From<schedule::Refused> for Problem {
+    fn from(refused: schedule::Refused) -> Self {
+        use schedule::Refused as R;
+        let problem = |code| Self::new(code, refused.to_string());
+        match refused {
+            R::Missing => problem(code::NO_SCHEDULE),
+            R::Foreign => problem(code::FOREIGN_SERVICE).required_scope(Scope::MessagesAdmin),
+            R::TooMany => problem(code::TOO_MANY_SCHEDULES),
+            R::TooManyFirings => problem(code::OVERLOADED).retry_after(RETRY_AFTER_SLOW),
+            R::RestoreHold => problem(code::UNSAFE),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What services get from the hub, and what participants of transactions answer. For the OpenAPI document and for services
 //! written in Rust.
 
+use hub_types::origin::{SagaContext, ScheduleOrigin};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -45,6 +46,11 @@ pub struct DeliveredMessage {
     /// The id of that publication, the same for all subscribers.
     #[schema(format = "uuid")]
     pub publication_id: Option<String>,
+    /// The step, if a saga has sent it.
+    #[schema(value_type = Option<SagaContext>)]
+    pub saga: Option<Value>,
+    /// The run, if a schedule has sent it.
+    pub schedule: Option<ScheduleOrigin>,
 }
 
 /// What the hub asks of a participant.

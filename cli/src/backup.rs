@@ -73,6 +73,8 @@ const SUMMARY: &[Column] = &[
     ("nodes", "/nodes"),
     ("services", "/services"),
     ("open transactions", "/open_transactions"),
+    ("open sagas", "/open_sagas"),
+    ("schedules", "/schedules"),
     ("messages", "/message_count"),
     ("database", "/database/id"),
     ("database time", "/database/at"),
@@ -241,7 +243,7 @@ async fn copy_verified(mut download: Download, out: &mut impl io::Write) -> Resu
 }
 
 fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
-    let Summary { header, services, nodes, open_transactions, messages } = summary;
+    let Summary { header, services, nodes, open_transactions, open_sagas, schedules, messages } = summary;
     let counts = messages.as_ref().map(|counts| {
         counts
             .iter()
@@ -256,6 +258,8 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
         "nodes": nodes,
         "services": services,
         "open_transactions": open_transactions,
+        "open_sagas": open_sagas,
+        "schedules": schedules,
         "message_count": messages.as_ref().map(|counts| counts.iter().map(|(_, count)| count).sum::<u64>()),
         "messages": counts,
         "database": header.database,
@@ -273,7 +277,7 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
 }
 
 fn print_restored(restored: &Restored, data: &Path) {
-    let Restored { header, cluster, node, open_transactions } = restored;
+    let Restored { header, cluster, node, open_transactions, open_sagas } = restored;
     output::note(&format!(
         "restored the state of {} as node {node} of the new cluster {cluster}\n\
          start it with `message-hub serve --data {}`: it takes messages, but calls no service before `message-hub cluster resume`",
@@ -284,6 +288,12 @@ fn print_restored(restored: &Restored, data: &Path) {
         output::note(&format!(
             "{open_transactions} transactions were open and stay paused: after `message-hub cluster resume`, start their \
              participants, then run `message-hub transactions resume`"
+        ));
+    }
+    if *open_sagas > 0 {
+        output::note(&format!(
+            "stuck until you have checked the participants: {}; see `message-hub sagas list`",
+            hub_devtools::pluralize(*open_sagas, "open saga")
         ));
     }
     if let Some(database) = &header.database {

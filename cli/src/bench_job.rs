@@ -61,6 +61,8 @@ pub(super) enum Command {
     },
     /// Distributed transactions whose participants do nothing.
     Transactions(TransactionsArgs),
+    /// Sagas of three steps whose participants do nothing; each client waits for the end.
+    Sagas(PatternArgs),
     /// Builds up a backlog for paused services; measures accepting and listing on the way, then delivers it.
     Backlog {
         /// Messages to pile up.
@@ -231,6 +233,7 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
         Command::Topic(args) => return args.job(Operation::Topic),
         Command::Ordered { args, keys } => return args.job(Operation::Ordered { keys: *keys }),
         Command::Pull(args) => return args.job(Operation::Pull),
+        Command::Sagas(args) => return args.job(Operation::Saga),
         Command::Reply(args) => return args.job(Operation::Reply),
         Command::Control { load } => (Operation::Control, load, None),
         Command::Reads { load, stale } => (Operation::Reads { stale: *stale }, load, None),

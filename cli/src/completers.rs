@@ -32,6 +32,16 @@ pub(crate) fn topics(prefix: &OsStr) -> Vec<CompletionCandidate> {
     candidates("/api/v1/topics?limit=500", "/items", prefix, "/name", "/created_at")
 }
 
+/// Names of schedules.
+pub(crate) fn schedules(prefix: &OsStr) -> Vec<CompletionCandidate> {
+    candidates("/api/v1/schedules?limit=500", "/items", prefix, "/name", "/message/message_type")
+}
+
+/// Ids of open sagas.
+pub(crate) fn sagas(prefix: &OsStr) -> Vec<CompletionCandidate> {
+    candidates("/api/v1/sagas?limit=50", "/items", prefix, "/id", "/status")
+}
+
 /// Ids of dead letters.
 pub(crate) fn dead_letters(prefix: &OsStr) -> Vec<CompletionCandidate> {
     candidates("/api/v1/dead-letters?limit=50", "/items", prefix, "/id", "/target_service")

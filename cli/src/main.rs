@@ -35,6 +35,8 @@ mod pages;
 mod participant;
 mod queues;
 mod recover;
+mod sagas;
+mod schedules;
 mod serve;
 mod services;
 mod store;
@@ -84,14 +86,18 @@ enum Command {
     Services(services::Args),
     /// Create topics, and subscribe services to them.
     Topics(topics::Args),
-    /// Make services, topics and subscriptions match a YAML file.
+    /// Send messages at fixed times.
+    Schedules(schedules::Args),
+    /// Make services, topics, subscriptions and schedules match a YAML file.
     Apply(manifest::apply::Args),
-    /// Print services, topics and subscriptions as a file for `apply`.
+    /// Print services, topics, subscriptions and schedules as a file for `apply`.
     Export(manifest::export::Args),
     /// Show and control circuit breakers.
     Breakers(breakers::Args),
     /// Begin, end and show distributed transactions.
     Transactions(transactions::Args),
+    /// Start and show sagas, and move on those that are stuck.
+    Sagas(sagas::Args),
     /// Test participants of transactions.
     Participant(participant::Args),
     /// Show and operate the cluster.
@@ -173,10 +179,12 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::DeadLetters(args) => block_on(dead_letters::run(args)),
         Command::Services(args) => block_on(services::run(args)),
         Command::Topics(args) => block_on(topics::run(args)),
+        Command::Schedules(args) => block_on(schedules::run(args)),
         Command::Apply(args) => block_on(manifest::apply::run(args)),
         Command::Export(args) => block_on(manifest::export::run(args)),
         Command::Breakers(args) => block_on(breakers::run(args)),
         Command::Transactions(args) => block_on(transactions::run(args)),
+        Command::Sagas(args) => block_on(sagas::run(args)),
         Command::Participant(args) => block_on(participant::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Backup(args) => block_on(backup::run(args)),

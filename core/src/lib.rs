@@ -21,9 +21,11 @@ pub mod parse;
 pub mod port;
 pub mod registry;
 pub mod reloadable;
+pub mod saga;
+pub mod schedule;
 pub mod time;
 pub mod topic;
 pub mod trace;
 pub mod transaction;
 
-pub use hub_types::{backoff, error, hash, id};
+pub use hub_types::{backoff, error, hash, id, origin};

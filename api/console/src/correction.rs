@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hub_types::message::MessageView;
-use hub_types::resend::ResendKind;
+use hub_types::resend::{ResendError, ResendKind};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -35,9 +35,13 @@ pub(crate) struct Field {
     pub(crate) value: String,
 }
 
-/// The form for a message; `None` if the person may not see its content.
+/// The form for a message; `None` if the person may not see its content, or a saga has sent it.
 pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>, serde_json::Error> {
-    let mut request = message.to_input(ResendKind::Corrected)?;
+    let mut request = match message.to_input(ResendKind::Corrected) {
+        Ok(request) => request,
+        Err(ResendError::Saga(_)) => return Ok(None),
+        Err(ResendError::Metadata(error)) => return Err(error),
+    };
     let Some(content) = request.content.take() else { return Ok(None) };
     // The page shows the other members sorted by name, and the content last.
     let others = serde_json::to_string(&request)?;

@@ -7,14 +7,16 @@ const READ_OWN: &str = "messages:read";
 
 /// The pages of the menu: path below the console's own, name, and the scopes that the API accepts for the page's calls. One scope
 /// is enough.
-const PAGES: [(&str, &str, &str); 9] = [
+const PAGES: [(&str, &str, &str); 11] = [
     ("", "Overview", "services:read messages:admin cluster:admin"),
     ("/messages", "Messages", "messages:read messages:track messages:admin"),
     ("/dead-letters", "Dead letters", "messages:read messages:track messages:admin"),
     ("/services", "Services", "services:read cluster:admin"),
     ("/topics", "Topics", "services:read topics:manage topics:subscribe cluster:admin"),
+    ("/schedules", "Schedules", "messages:read messages:send messages:track messages:admin cluster:admin"),
     ("/breakers", "Circuit breakers", "services:read breakers:admin cluster:admin"),
     ("/transactions", "Transactions", "transactions cluster:admin"),
+    ("/sagas", "Sagas", "transactions cluster:admin"),
     ("/cluster", "Cluster", "services:read cluster:admin"),
     ("/audit", "Audit log", "cluster:admin breakers:admin messages:admin"),
 ];

@@ -143,7 +143,7 @@ fn menu(text: &str) -> String {
 
 #[test]
 fn the_menu_lists_what_the_token_opens() {
-    let all = "Overview, Messages, Dead letters, Services, Topics, Circuit breakers, Transactions, Cluster, Audit log, API";
+    let all = "Overview, Messages, Dead letters, Services, Topics, Schedules, Circuit breakers, Transactions, Sagas, Cluster, Audit log, API";
     assert_eq!(menu(&page(api("/api/v1/other", Value::Null), "/ui/nowhere")), all);
     let of = |service, scopes: &[&str]| {
         // This page cannot be opened, and keeps the menu.
@@ -151,9 +151,12 @@ fn the_menu_lists_what_the_token_opens() {
         assert!(text.contains("Scope missing"), "{text}");
         menu(&text)
     };
-    assert_eq!(of(Some("ada"), &["messages:send", "messages:read"]), "Messages, Dead letters, API");
+    assert_eq!(
+        of(Some("ada"), &["messages:send", "messages:read"]),
+        "Messages, Dead letters, Schedules, API"
+    );
     assert_eq!(of(None, &["messages:read"]), "API", "the token has no messages of its own");
-    assert_eq!(of(None, &["messages:track"]), "Messages, Dead letters, API");
+    assert_eq!(of(None, &["messages:track"]), "Messages, Dead letters, Schedules, API");
     assert_eq!(of(None, &["services:read"]), "Overview, Services, Topics, Circuit breakers, Cluster, API");
 }
 
@@ -161,12 +164,12 @@ fn the_menu_lists_what_the_token_opens() {
 fn the_first_page_is_one_that_the_token_opens() {
     let first = |api: Router| respond(api, Request::get("/ui").body(Body::empty()).unwrap());
     for (scope, next) in [("messages:read", "/ui/messages"), ("breakers:admin", "/ui/breakers")] {
-        let found = first(api_with_scopes(Some("ada"), &["messages:send", scope]));
+        let found = first(api_with_scopes(Some("ada"), &["messages:receive", scope]));
         assert_eq!(found.status(), StatusCode::SEE_OTHER);
         assert_eq!(found.headers()[LOCATION], next);
     }
     // The token opens no page at all, so the overview says what it lacks.
-    assert_eq!(first(api_with_scopes(Some("ada"), &["messages:send"])).status(), StatusCode::FORBIDDEN);
+    assert_eq!(first(api_with_scopes(Some("ada"), &["messages:receive"])).status(), StatusCode::FORBIDDEN);
     let overview = json!({"findings": [], "services": 1});
     assert_eq!(first(api("/api/v1/overview", overview)).status(), StatusCode::OK);
 }

@@ -18,6 +18,7 @@ pub use cookie::SESSION_COOKIE;
 pub(crate) use cookie::{MAX_TOKEN_BYTES, session_cookie};
 pub(crate) use half_close::HalfClose;
 pub(crate) use params::{
-    Params, fingerprint, idempotency_key, message_id, one_of, request_id, service_name, transaction_id,
+    Params, bad_field, bad_path, fingerprint, idempotency_key, message_id, one_of, request_id, service_name,
+    transaction_id,
 };
 pub(crate) use trace::{CallerSlot, PeerAddr, REQUEST_ID, Trace};

@@ -5,7 +5,7 @@ use hub_core::outlier::CooldownCause;
 use hub_core::port::{CheckStatus, Group, Role};
 use hub_core::registry::{BodyFormat, DeliveryMode, KeyFormat, PauseCause};
 use hub_core::transaction::{self, BranchState, Call};
-use hub_core::{job, message};
+use hub_core::{job, message, saga, schedule};
 
 /// The names of all variants of a type. It does not compile if one is left out.
 macro_rules! all {
@@ -65,6 +65,7 @@ pub(super) const ALL: &[StringEnum] = &[
                     "LeaseView",
                     "MessageOutcomeView",
                     "MessageView",
+                    "ScheduleRunView",
                     "TestView",
                 ],
             ),
@@ -115,7 +116,7 @@ pub(super) const ALL: &[StringEnum] = &[
     ),
     string_enum(
         "WaitReason",
-        "What a message waits for.",
+        "What a message or a saga waits for.",
         &[
             "answer",
             "transaction",
@@ -136,6 +137,7 @@ pub(super) const ALL: &[StringEnum] = &[
             "consumer",
             "ordering_key",
             "fan_out",
+            "operator",
         ],
         &[("reason", &["WaitingFor"])],
     ),
@@ -209,6 +211,76 @@ pub(super) const ALL: &[StringEnum] = &[
         &[("state", &["ParticipantAnswer"])],
     ),
     string_enum(
+        "SagaStatus",
+        "The state of a saga.",
+        all!(saga::Status: Running, Compensating, Stuck, Completed, Compensated),
+        &[("status", &["SagaView"])],
+    ),
+    string_enum(
+        "OpenSagaStatus",
+        "The state of a saga that has not ended.",
+        &["running", "compensating", "stuck"],
+        &[("status", &["SagaItem"])],
+    ),
+    string_enum(
+        "SagaCause",
+        "Why a saga compensates.",
+        all!(saga::Cause: Rejected, Failed, Timeout, Aborted),
+        &[("cause", &["SagaView"])],
+    ),
+    string_enum(
+        "SagaStuckReason",
+        "Why a saga needs an operator.",
+        all!(saga::StuckReason: PivotUnknown, ActionFailed, CompensationFailed, Restored),
+        &[("stuck_reason", &["SagaItem", "SagaView"])],
+    ),
+    string_enum(
+        "SagaStepStatus",
+        "The state of a saga's step.",
+        &[
+            "pending",
+            "running",
+            "done",
+            "rejected",
+            "failed",
+            "compensating",
+            "compensated",
+            "stuck",
+            "skipped",
+        ],
+        &[("status", &["SagaStepView"])],
+    ),
+    string_enum(
+        "SagaMessageOutcome",
+        "How a saga's message has ended. `not_sent`: it never arrived. `failed`: it may have.",
+        all!(saga::Outcome: Delivered, Rejected, NotSent, Failed),
+        &[("outcome", &["SagaMessageView"])],
+    ),
+    string_enum(
+        "SagaResolution",
+        "An operator's word on a stuck step.",
+        &["done", "failed"],
+        &[("outcome", &["SagaResolutionView", "SagaResolveInput"])],
+    ),
+    string_enum(
+        "OverlapPolicy",
+        "What happens if a run is due while the last message is open.",
+        all!(schedule::Overlap: Allow, Skip),
+        &[("overlap", &["ScheduleInput", "ScheduleView"])],
+    ),
+    string_enum(
+        "CatchUpPolicy",
+        "Which of the missed runs is sent.",
+        all!(schedule::CatchUp: Last, None),
+        &[("catch_up", &["ScheduleInput", "ScheduleView"])],
+    ),
+    string_enum(
+        "SkipReason",
+        "Why a run was left out.",
+        all!(schedule::SkipReason: Overlap, Missed),
+        &[("reason", &["ScheduleSkipView"])],
+    ),
+    string_enum(
         "CheckStatus",
         "The result of a check.",
         all!(CheckStatus: Ok, Degraded, Failing),
@@ -279,6 +351,7 @@ pub(super) fn of_parameter(operation: &str, name: &str) -> Option<&'static str> 
         ("listDeadLetters", "reason") => "DeadReason",
         ("listMessages", "status") => "MessageStatus",
         ("listTransactions", "status") => "TransactionStatus",
+        ("listSagas", "status") => "OpenSagaStatus",
         ("beginTransaction", "mode") => "TransactionMode",
         ("listServices" | "listServiceHealth" | "watchServices", "status") => "ServiceStatus",
         ("listBreakers" | "watchBreakers", "state") => "StateView",

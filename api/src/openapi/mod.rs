@@ -42,6 +42,8 @@ const UPDATE: &str = "UPDATE_OPENAPI";
         (name = "services", description = "The services that get messages, and their instances."),
         (name = "circuit breakers", description = "Which targets get no deliveries at the moment, and why."),
         (name = "transactions", description = "Changes across several services that all take effect, or none."),
+        (name = "sagas", description = "Steps across several services that are undone if one fails."),
+        (name = "schedules", description = "Messages that the hub sends at fixed times."),
         (name = "cluster", description = "Show and operate the nodes."),
         (name = "audit", description = "The log of operator actions."),
         (name = "sessions", description = "Sign in from a browser."),

@@ -231,7 +231,11 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "rollBackTransaction" => {
             (Some(COORDINATORS), &[NO_BODY, CONTROL_WRITE, TRANSACTION, &[code::COMMITTED]])
         }
-        _ => return topic_spec(operation),
+        _ => {
+            return topic_spec(operation)
+                .or_else(|| saga_spec(operation))
+                .or_else(|| schedule_spec(operation));
+        }
     };
     Some(OperationSpec { scopes, codes })
 }
@@ -250,6 +254,47 @@ fn topic_spec(operation: &str) -> Option<OperationSpec> {
             &[BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::WRONG_MODE, code::TOO_MANY_SUBSCRIBERS]],
         ),
         "unsubscribe" => (SUBSCRIBERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::NO_SUBSCRIPTION]]),
+        _ => return None,
+    };
+    Some(OperationSpec { scopes: Some(scopes), codes })
+}
+
+fn saga_spec(operation: &str) -> Option<OperationSpec> {
+    const CHANGE: &[Code] = &[code::NO_SAGA, code::SAGA_CONFLICT];
+    const START: &[Code] = &[code::TYPE_REFUSED, code::RATE_LIMITED, code::TOO_MANY_SAGAS];
+    let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
+        "startSaga" => (COORDINATORS, &[BODY, STORE, CONTROL, CONTROL_WRITE, START]),
+        "listSagas" => (COORDINATORS, &[CONTROL]),
+        "getSaga" => (COORDINATORS, &[STORE, CONTROL, &[code::NO_SAGA]]),
+        "abortSaga" => (COORDINATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        "retrySaga" => (OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        "resolveSaga" => (OPERATORS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        _ => return None,
+    };
+    Some(OperationSpec { scopes: Some(scopes), codes })
+}
+
+fn schedule_spec(operation: &str) -> Option<OperationSpec> {
+    const VIEWERS: &[Scope] = &[
+        Scope::MessagesRead,
+        Scope::MessagesSend,
+        Scope::MessagesTrack,
+        Scope::MessagesAdmin,
+        Scope::ClusterAdmin,
+    ];
+    const NAME: &[Code] = &[code::NO_SCHEDULE];
+    let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
+        "listSchedules" => (VIEWERS, &[CONTROL]),
+        "getSchedule" => (VIEWERS, &[CONTROL, NAME]),
+        "putSchedule" => {
+            (SENDERS, &[BODY, CONTROL, CONTROL_WRITE, &[code::TYPE_REFUSED, code::TOO_MANY_SCHEDULES]])
+        }
+        "deleteSchedule" | "enableSchedule" | "disableSchedule" => {
+            (SENDERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAME])
+        }
+        "runSchedule" => {
+            (SENDERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAME, &[code::RATE_LIMITED, code::UNSAFE]])
+        }
         _ => return None,
     };
     Some(OperationSpec { scopes: Some(scopes), codes })

@@ -66,6 +66,13 @@ const MESSAGE: &[Header] = &[
     ("ce-orderingkey", "With `delivery.body: content`: the ordering key, percent-encoded.", "ada", false),
     ("ce-topic", "With `delivery.body: content`: the topic of a publication.", "characters", false),
     ("ce-publicationid", "With `delivery.body: content`: the id of that publication.", ID, false),
+    ("ce-schedule", "With `delivery.body: content`: the schedule that has sent it.", "nightly", false),
+    (
+        "ce-scheduledat",
+        "With `delivery.body: content`: when that run was due.",
+        "2027-01-01T02:30:00+01:00",
+        false,
+    ),
     (
         "Hub-Signature",
         "With `delivery.body: content`: like `webhook-signature`, with the `ce-*` headers in place of the body. Each is one line \

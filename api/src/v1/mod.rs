@@ -11,6 +11,8 @@ pub mod job;
 pub mod message;
 pub mod overview;
 mod page;
+mod saga;
+mod schedule;
 pub mod service;
 pub(crate) mod session;
 mod topic;
@@ -38,6 +40,8 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(topic::routes())
         .merge(circuit_breaker::routes())
         .merge(transaction::routes())
+        .merge(saga::routes())
+        .merge(schedule::routes())
         .merge(audit::routes())
         .merge(cluster::routes())
         .merge(overview::routes())

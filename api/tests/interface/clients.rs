@@ -59,6 +59,9 @@ async fn fill_path(harness: &Harness, path: &str) -> String {
         harness.call(Call::post("/api/v1/services/printer/receive").admin()).await.expect(200);
         path = path.replace("{id}", sent["id"].as_str().unwrap());
     }
+    if path.contains("/sagas/{id}") {
+        path = path.replace("{id}", &crate::sagas::stuck_at_pivot(harness).await.to_string());
+    }
     if path.contains("/jobs/{id}") {
         let folder = path.split("/{id}").next().unwrap();
         let action = if folder.contains("dead-letters") { "replay" } else { "cancel" };
@@ -210,15 +213,22 @@ async fn services_get_the_calls_that_the_document_describes() {
     let service: &Service = state.services.get(&name).unwrap();
     let instance: &Instance = service.instances.values().next().unwrap();
     let mut record = rig.fakes.store.records.lock().values().next().unwrap().clone();
-    let extras =
-        Extras { keep_reply: false, topic: Some(name.clone()), publication_id: Some(record.message.id) };
-    record.message.extras = Some(extras.into());
+    let id = record.message.id;
+    let extras = json!({
+        "topic": name,
+        "publication_id": id,
+        "saga": {"origin": {"id": id, "step": "pay", "phase": "action"}, "replies": r#"{"reserve":7}"#},
+        "schedule": {"name": "nightly", "scheduled_at": "2027-01-01T02:30:00+01:00"},
+    });
+    record.message.extras = Some(Extras::from_json(&extras.to_string()).unwrap());
     let delivery =
         Delivery { message: &record.message, attempt: 1, service, instance, now, context: Some(TRACE) };
     let call = delivery.to_call(patience).unwrap();
     check(&document, "message", &call);
     let received: DeliveredMessage = serde_json::from_slice(&call.body).unwrap();
     assert_eq!((received.content, received.attempt), (json!({"text": "hello"}), 1));
+    assert_eq!(received.saga.unwrap()["replies"], json!({"reserve": 7}));
+    assert_eq!(json!(received.schedule), extras["schedule"]);
 
     let transaction: &Transaction = state.transactions.all().values().next().unwrap();
     let callback = |call| Callback {

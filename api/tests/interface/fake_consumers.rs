@@ -33,6 +33,7 @@ fn summary(record: &Record) -> Summary {
             .map(|holder| ClaimSummary { owner: holder.node, claimed_at: message.created_at }),
         retry_count: record.retry_count,
         max_retries: message.max_retries,
+        has_unanswered_attempt: false,
         has_ordering_key: message.ordering_key.is_some(),
         extras: message.extras.clone(),
     }

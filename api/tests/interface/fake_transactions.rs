@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{ArchiveRow, State, transaction_from_bytes};
-use hub_core::id::MessageId;
+use hub_core::control::{ArchiveRow, State};
+use hub_core::id::{MessageId, SagaId};
 use hub_core::message::Status;
 use hub_core::port::{
     HeldMessage, HoldResolution, StoreError, TransactionNotifier, TransactionStore, WaitUntil,
 };
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Transaction, TransactionId};
+use hub_core::transaction::Transaction;
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::fakes::FakeStore;
 
@@ -65,16 +66,16 @@ impl TransactionStore for FakeStore {
         Ok(held)
     }
 
-    async fn archive(&self, ended: Vec<Arc<Transaction>>, _: Instant) -> Result<(), StoreError> {
+    async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, _: Instant) -> Result<(), StoreError> {
         self.check()?;
         let mut archive = self.archive.lock();
-        for row in ended.iter().flat_map(|transaction| ArchiveRow::for_transaction(transaction)) {
-            archive.entry(row.id).or_insert_with(|| transaction_from_bytes(&row.record).unwrap());
+        for row in groups.into_iter().flatten() {
+            archive.entry(row.id).or_insert(row.record);
         }
         Ok(())
     }
 
-    async fn archived(&self, id: TransactionId, _: Instant) -> Result<Option<Transaction>, StoreError> {
+    async fn read_archive(&self, id: Uuid, _: Instant) -> Result<Option<Vec<u8>>, StoreError> {
         let found = self.archive.lock().get(&id).cloned();
         // What is not there can be looked for while the store fails. A transaction can thus begin with a key, and then find that
         // its messages are not taken.
@@ -94,6 +95,10 @@ pub struct FakeNotifier(pub watch::Receiver<State>);
 
 #[async_trait]
 impl TransactionNotifier for FakeNotifier {
+    async fn wait_for_saga(&self, id: SagaId, _: u64) {
+        self.0.clone().wait_for(|state| !state.sagas.get(id).unwrap().is_active()).await.unwrap();
+    }
+
     async fn wait(&self, known: Arc<Transaction>, until: WaitUntil, deadline: Instant) -> Arc<Transaction> {
         let mut news = self.0.clone();
         let mut newest = Arc::clone(&known);

@@ -22,7 +22,6 @@ use hub_core::port::{
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
-use hub_core::transaction::{Transaction, TransactionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -111,7 +110,7 @@ pub struct FakeStore {
     /// The audit log.
     pub audits: Mutex<BTreeMap<Uuid, audit::Record>>,
     /// Transactions that have ended.
-    pub archive: Mutex<BTreeMap<TransactionId, Transaction>>,
+    pub archive: Mutex<BTreeMap<Uuid, Vec<u8>>>,
     keys: Mutex<BTreeMap<(String, String), (Fingerprint, Accepted)>>,
 }
 

@@ -150,7 +150,7 @@ async fn one_that_has_not_joined_its_transaction_is_not_to_be_confirmed() {
 /// Moves a transaction to the archive, as the cluster does a while after its end.
 fn archive(harness: &Harness, id: &Value) {
     let ended = transaction(harness, id);
-    harness.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
+    harness.fakes.store.archive.lock().insert(ended.id.0, hub_core::control::transaction_to_bytes(&ended));
     harness.fakes.control.restore(|mut machine| {
         let forget = TransactionCommand::Drive { term: 1, steps: vec![DriverStep::Forget(ended.id)] };
         let index = machine.state().revision;

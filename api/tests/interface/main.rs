@@ -44,6 +44,8 @@ mod rates;
 mod repeats;
 mod replies;
 mod reregistration;
+mod sagas;
+mod schedules;
 mod schema;
 mod server;
 mod service_options;

@@ -312,7 +312,7 @@ async fn a_transaction_that_the_first_version_archived_is_not_found_by_its_key()
     let id = call().await.expect(201).json()["id"].clone();
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(200);
     let ended = transaction(&rig, &id);
-    rig.fakes.store.archive.lock().insert(ended.id, (*ended).clone());
+    rig.fakes.store.archive.lock().insert(ended.id.0, hub_core::control::transaction_to_bytes(&ended));
     rig.fakes.control.restore(|_| Machine::default());
     let again = call().await.expect(201);
     assert_eq!(again.header("idempotent-replayed"), None);
@@ -434,7 +434,7 @@ async fn never_issued_forgotten_and_archived() {
     let ended = (*transaction(&rig, &id)).clone();
     let mut other = ended.clone();
     other.id = gone;
-    rig.fakes.store.archive.lock().insert(gone, other);
+    rig.fakes.store.archive.lock().insert(gone.0, hub_core::control::transaction_to_bytes(&other));
     let gone = json!(gone);
     assert_eq!(call("GET", &gone, "").await.expect(200).json()["status"], "aborted");
     assert_eq!(call("GET", &gone, "/outcome").await.expect(200).json()["outcome"], "aborted");

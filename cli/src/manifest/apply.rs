@@ -2,22 +2,22 @@
 
 use std::path::Path;
 
-use hub_core::id::ServiceName;
+use hub_core::id::{ScheduleName, ServiceName};
 use hub_devtools::pluralize;
 use message_hub_client::{Call, Client, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::file::{Manifest, ServiceEntry};
-use super::plan::{self, ChangeAction, DesiredService, PlannedChange, ResourceKind};
+use super::plan::{self, ChangeAction, DesiredSchedule, DesiredService, PlannedChange, ResourceKind};
 use super::registry::{RegisteredService, Registry};
-use super::secrets;
+use super::{Fields, secrets};
 use crate::args::ClientArgs;
 use crate::{Exit, Failure, Output, arg_parsers, output};
 
 const REGISTER: &str = "/api/v1/services/register";
 
-/// Make services, topics and subscriptions match a YAML file.
+/// Make services, topics, subscriptions and schedules match a YAML file.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "To start a file from what is registered: message-hub export > hub.yaml")]
 pub(crate) struct Args {
@@ -53,14 +53,21 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let desired = preview(&client, name, entry, manifest.label.as_deref(), &registry).await;
         services.push(desired.inspect_err(|_| output::note(&format!("{}: services.{name}:", args.file)))?);
     }
-    let mut changes = plan::upserts(&manifest, services, &registry).map_err(invalid)?;
+    let mut schedules = Vec::new();
+    for (name, fields) in &manifest.schedules {
+        let desired = preview_schedule(&client, name, fields.clone(), manifest.label.as_deref()).await;
+        schedules.push(desired.inspect_err(|_| output::note(&format!("{}: schedules.{name}:", args.file)))?);
+    }
+    let mut changes = plan::upserts(&manifest, services, schedules, &registry).map_err(invalid)?;
     if args.prune {
         changes.extend(plan::deletions(&manifest, &registry).map_err(invalid)?);
     }
 
     show(args.client.output(), &changes)?;
     let deletions: Vec<_> = changes.iter().filter(|change| change.action == ChangeAction::Delete).collect();
-    for change in deletions.iter().filter(|change| change.kind != ResourceKind::Subscription) {
+    for change in
+        deletions.iter().filter(|change| matches!(change.kind, ResourceKind::Service | ResourceKind::Topic))
+    {
         require_empty_backlog(&client, change).await?;
     }
     if changes.is_empty() {
@@ -104,6 +111,19 @@ async fn preview(
         service.instances.clone_from(&old.instances);
     }
     Ok(DesiredService { registration: Call::post(REGISTER).json(body), service })
+}
+
+async fn preview_schedule(
+    client: &Client,
+    name: &ScheduleName,
+    mut fields: Fields,
+    label: Option<&str>,
+) -> Result<DesiredSchedule, Error> {
+    fields.insert("label".to_owned(), json!(label));
+    let body = Value::from(fields).to_string();
+    let path = format!("/api/v1/schedules/{name}");
+    let preview = Call::put(format!("{path}?dry_run=true&allow_unregistered=true")).json(body.clone());
+    Ok(DesiredSchedule { schedule: client.send(preview).await?.json()?, put: Call::put(path).json(body) })
 }
 
 fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {

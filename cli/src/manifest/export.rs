@@ -8,7 +8,7 @@ use super::secrets;
 use crate::args::ClientArgs;
 use crate::{Failure, output};
 
-/// Print services, topics and subscriptions as a file for `apply`.
+/// Print services, topics, subscriptions and schedules as a file for `apply`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "The file has no signing secrets, and (hidden) in place of the values of headers.")]
 pub(crate) struct Args {
@@ -20,7 +20,18 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
-    let manifest = to_manifest(&Registry::read(&args.client.client()?).await?, args.label);
+    let registry = Registry::read(&args.client.client()?).await?;
+    let manifest = to_manifest(&registry, args.label);
+    if let Some(hidden) = registry
+        .schedules
+        .values()
+        .find(|one| one.contents_hidden && manifest.schedules.contains_key(&one.name))
+    {
+        return Err(Failure::Usage(format!(
+            "the token may not read the message of the schedule {}: it needs messages:admin",
+            hidden.name
+        )));
+    }
     if let Some(label) = manifest.label.as_ref().filter(|_| manifest.is_empty()) {
         return Err(Failure::Usage(format!(
             "nothing carries the label {label}; without --label, everything is exported"
@@ -52,5 +63,7 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
             entry.subscriptions.insert(topic.clone(), subscription.filters.clone());
         }
     }
+    let schedules = registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.label));
+    manifest.schedules = schedules.map(|(name, schedule)| (name.clone(), schedule.settings())).collect();
     Manifest { label, ..manifest }
 }

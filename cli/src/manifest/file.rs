@@ -1,8 +1,8 @@
-//! The format of a manifest. The hub checks the settings of its services, so they have no types here.
+//! The format of a manifest. The hub checks the settings of its services and schedules, so they have no types here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hub_core::id::ServiceName;
+use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::{TargetUrl, check_subscription, is_short_text};
 use hub_core::topic::Subscription;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -20,6 +20,9 @@ pub(super) struct Manifest {
     pub(super) topics: BTreeSet<ServiceName>,
     #[serde(deserialize_with = "entries")]
     pub(super) services: BTreeMap<ServiceName, ServiceEntry>,
+    /// The bodies that set them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
+    pub(super) schedules: BTreeMap<ScheduleName, Fields>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,15 +63,18 @@ impl Manifest {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.services.is_empty() && self.topics.is_empty()
+        self.services.is_empty() && self.topics.is_empty() && self.schedules.is_empty()
     }
 
     fn check(&self) -> Result<(), String> {
         if self.is_empty() {
-            return Err("it has no services and no topics".to_owned());
+            return Err("it has no services, topics or schedules".to_owned());
         }
         if self.label.as_deref().is_some_and(|label| !is_short_text(label)) {
             return Err("label: must be 1 to 100 characters, none of them a control character".to_owned());
+        }
+        if let Some((name, _)) = self.schedules.iter().find(|(_, fields)| fields.contains_key("label")) {
+            return Err(format!("schedules.{name}.label: remove it: a schedule has the file's label"));
         }
         for (name, service) in &self.services {
             if self.topics.contains(name) {
@@ -123,12 +129,15 @@ impl SubscriptionFilters {
     }
 }
 
-/// The parser's error, and the invisible cause that text from a web page often has.
+/// The parser's error, and two causes that it does not show: a bare cron expression, and text from a web page.
 fn describe(error: &serde_saphyr::Error, text: &str) -> String {
     let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
     let message = message
         .replace("mapping start", "entries such as `name: value`")
         .replace("sequence start", "a list such as `[a, b]`");
+    if let Some(index) = text.lines().position(|line| line.contains("cron: *") || line.contains("cron: @")) {
+        return format!("{message}; put the cron expression of line {} in quotes", index + 1);
+    }
     match text.lines().position(|line| line.contains('\u{a0}')) {
         Some(index) => format!("{message}; line {} has a non-breaking space", index + 1),
         None => message,

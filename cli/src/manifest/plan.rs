@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::file::{Manifest, SubscriptionFilters};
-use super::registry::{RegisteredService, Registry};
+use super::registry::{RegisteredSchedule, RegisteredService, Registry};
 use super::{Fields, secrets};
 
 /// A service of the manifest that the hub has checked.
@@ -17,6 +17,12 @@ pub(super) struct DesiredService {
     pub(super) registration: Call,
     /// The service as it should be.
     pub(super) service: RegisteredService,
+}
+
+/// The same for a schedule.
+pub(super) struct DesiredSchedule {
+    pub(super) put: Call,
+    pub(super) schedule: RegisteredSchedule,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -33,6 +39,7 @@ pub(super) enum ResourceKind {
     Topic,
     Service,
     Subscription,
+    Schedule,
 }
 
 #[derive(Serialize)]
@@ -58,6 +65,7 @@ struct FieldChange {
 pub(super) fn upserts(
     manifest: &Manifest,
     services: Vec<DesiredService>,
+    schedules: Vec<DesiredSchedule>,
     registry: &Registry,
 ) -> Result<Vec<PlannedChange>, String> {
     let mut changes = Vec::new();
@@ -94,7 +102,42 @@ pub(super) fn upserts(
             ));
         }
     }
+    for DesiredSchedule { put, schedule } in schedules {
+        let name = &schedule.name;
+        check_target(&schedule, manifest, registry)
+            .map_err(|error| format!("schedules.{name}.message: {error}"))?;
+        let old = registry.schedules.get(name).map(comparable_schedule);
+        changes.extend(upsert(
+            ResourceKind::Schedule,
+            name,
+            old.as_ref(),
+            &comparable_schedule(&schedule),
+            vec![put],
+        ));
+    }
     Ok(changes)
+}
+
+/// The hub cannot check a target that the same manifest creates.
+fn check_target(
+    schedule: &RegisteredSchedule,
+    manifest: &Manifest,
+    registry: &Registry,
+) -> Result<(), String> {
+    let settings = schedule.settings();
+    if let Some(name) = target(&settings, "topic")
+        && !manifest.topics.contains(&name)
+        && !registry.topics.contains_key(&name)
+    {
+        return Err(format!("no topic is named {name}: add it to `topics`"));
+    }
+    if let Some(name) = target(&settings, "target_service")
+        && !manifest.services.contains_key(&name)
+        && !registry.services.contains_key(&name)
+    {
+        return Err(format!("no service is named {name}: add it to `services`"));
+    }
+    Ok(())
 }
 
 /// What carries the label of the manifest, but is not in it.
@@ -121,6 +164,25 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
         .flat_map(|(service, entry)| entry.subscriptions.keys().map(move |topic| (topic, service)));
     let mut remaining: BTreeSet<_> = declared.collect();
     let mut changes = Vec::new();
+    for (name, schedule) in &registry.schedules {
+        let declared = manifest.schedules.get(name);
+        if declared.is_none() && schedule.label == manifest.label {
+            changes.push(deletion(
+                ResourceKind::Schedule,
+                name.to_string(),
+                Call::delete(format!("/api/v1/schedules/{name}")),
+            ));
+            continue;
+        }
+        let settings = declared.cloned().unwrap_or_else(|| schedule.settings());
+        let mut targets =
+            ["target_service", "topic"].into_iter().filter_map(|field| target(&settings, field));
+        if let Some(target) =
+            targets.find(|target| services.contains_key(target) || topics.contains_key(target))
+        {
+            return Err(format!("{target} cannot be pruned while the schedule {name} sends to it"));
+        }
+    }
     for (topic, subscription) in registry.subscriptions() {
         let service = &subscription.service;
         // A service takes all its subscriptions with it.
@@ -178,6 +240,17 @@ fn comparable(service: &RegisteredService) -> Value {
     fields.into()
 }
 
+/// The name in this field of a schedule's message.
+fn target(settings: &Fields, field: &str) -> Option<ServiceName> {
+    settings.get("message")?.get(field)?.as_str()?.parse().ok()
+}
+
+fn comparable_schedule(schedule: &RegisteredSchedule) -> Value {
+    let mut fields = schedule.settings();
+    fields.insert("label".to_owned(), json!(schedule.label));
+    fields.into()
+}
+
 fn subscription_path(topic: &ServiceName, service: &ServiceName) -> String {
     format!("/api/v1/topics/{topic}/subscriptions/{service}")
 }
@@ -223,7 +296,8 @@ fn flatten(object: &Value) -> Fields {
     for (name, value) in object.as_object().into_iter().flatten() {
         match value {
             Value::Null => {}
-            Value::Object(fields) if !fields.is_empty() => {
+            // In the content of a message, a null is a value.
+            Value::Object(fields) if !fields.is_empty() && name != "content" => {
                 flat.extend(
                     flatten(value).into_iter().map(|(inner, value)| (format!("{name}.{inner}"), value)),
                 );
@@ -240,6 +314,7 @@ impl fmt::Display for ResourceKind {
             Self::Topic => "topic",
             Self::Service => "service",
             Self::Subscription => "subscription",
+            Self::Schedule => "schedule",
         })
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use hub_core::delivery::RetryPolicy;
-use hub_core::id::ServiceName;
+use hub_core::error::code;
+use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::{DeliverySettings, HealthCheck, Service};
 use message_hub_client::{Client, Error};
 use serde::{Deserialize, Serialize};
@@ -11,12 +12,14 @@ use serde_json::{Value, json};
 
 use super::Fields;
 use super::file::SubscriptionFilters;
+use crate::output;
 use crate::pages::read_all;
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     pub(super) services: BTreeMap<ServiceName, RegisteredService>,
     pub(super) topics: BTreeMap<ServiceName, RegisteredTopic>,
+    pub(super) schedules: BTreeMap<ScheduleName, RegisteredSchedule>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -52,12 +55,49 @@ pub(super) struct RegisteredSubscription {
     pub(super) filters: SubscriptionFilters,
 }
 
+#[derive(Debug, Deserialize)]
+pub(super) struct RegisteredSchedule {
+    pub(super) name: ScheduleName,
+    pub(super) label: Option<String>,
+    #[serde(default)]
+    pub(super) contents_hidden: bool,
+    /// Its settings and its state.
+    #[serde(flatten)]
+    fields: Value,
+}
+
+impl RegisteredSchedule {
+    /// The settings that differ from their defaults.
+    pub(super) fn settings(&self) -> Fields {
+        differing(
+            &self.fields,
+            [
+                ("cron", Value::Null),
+                ("time_zone", json!("UTC")),
+                ("every_seconds", Value::Null),
+                ("message", Value::Null),
+                ("overlap", json!("allow")),
+                ("catch_up", json!("last")),
+                ("enabled", json!(true)),
+            ],
+        )
+    }
+}
+
 impl Registry {
     pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        Ok(Self::new(
-            read_all(client, "/api/v1/services?limit=1000").await?,
-            read_all(client, "/api/v1/topics?limit=1000").await?,
-        ))
+        let services = read_all(client, "/api/v1/services?limit=1000").await?;
+        let topics = read_all(client, "/api/v1/topics?limit=1000").await?;
+        let schedules: Vec<RegisteredSchedule> = match read_all(client, "/api/v1/schedules?limit=1000").await
+        {
+            Err(Error::Refused(problem)) if problem.code == code::SCOPE.to_string() => {
+                output::note("warning: schedules are left out, because the token may not read them");
+                Vec::new()
+            }
+            read => read?,
+        };
+        let schedules = schedules.into_iter().map(|schedule| (schedule.name.clone(), schedule)).collect();
+        Ok(Self { schedules, ..Self::new(services, topics) })
     }
 
     pub(super) fn new(services: Vec<RegisteredService>, topics: Vec<RegisteredTopic>) -> Self {
@@ -65,6 +105,7 @@ impl Registry {
         Self {
             services: services.map(|service| (service.name.clone(), service)).collect(),
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+            schedules: BTreeMap::new(),
         }
     }
 
@@ -97,16 +138,21 @@ impl RegisteredService {
             ("metadata", Value::Null),
             ("version", Value::Null),
         ];
-        let differing = defaults.into_iter().filter_map(|(name, default)| {
-            Some((name.to_owned(), without_defaults(self.fields.get(name)?, &default)?))
-        });
-        let mut settings: Fields = differing.collect();
+        let mut settings = differing(&self.fields, defaults);
         // Without a kind, the hub takes the other fields as those of an `http` check.
         if let Some(Value::Object(check)) = settings.get_mut("health_check") {
             check.entry("kind").or_insert_with(|| "none".into());
         }
         settings
     }
+}
+
+/// Those of the named fields that differ from their defaults.
+fn differing<const N: usize>(fields: &Value, defaults: [(&str, Value); N]) -> Fields {
+    defaults
+        .into_iter()
+        .filter_map(|(name, default)| Some((name.to_owned(), without_defaults(fields.get(name)?, &default)?)))
+        .collect()
 }
 
 fn without_defaults(value: &Value, default: &Value) -> Option<Value> {

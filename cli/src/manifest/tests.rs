@@ -40,8 +40,10 @@ fn pruning_removes_only_what_carries_the_label() {
 #[test]
 fn pruning_refuses_an_empty_file_a_missing_label_and_a_topic_that_others_use() {
     for (text, cause) in [
-        ("", "no services and no topics"),
-        ("# nothing\nlabel: shop\nservices:\n", "no services and no topics"),
+        ("", "no services, topics or schedules"),
+        ("schedules:\n  often:\n    cron: */5 * * * *", "line 3 in quotes"),
+        ("schedules:\n  nightly:\n    cron: @daily", "line 3 in quotes"),
+        ("# nothing\nlabel: shop\nservices:\n", "no services, topics or schedules"),
         ("topics: [orders]", "needs a `label`"),
         ("label: shop\nservices: {stock: {}}", "while audit subscribes"),
     ] {

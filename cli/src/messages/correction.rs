@@ -1,16 +1,17 @@
 //! The command that sends other content in place of a message that its target has refused.
 
 use hub_core::delivery::DeadReason;
-use message_hub_client::{Error, MessageInput, MessageView, ResendKind};
+use message_hub_client::{MessageInput, MessageView, ResendKind};
 
+use crate::Failure;
 use crate::arg_parsers::shell_quote;
 
 /// Longer content, in bytes, comes from a file.
 const MAX_INLINE_CONTENT: usize = 1_000;
 
 /// The command that sends a rejected message again; `None` for other messages. The person who copies it corrects the content.
-pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Error> {
-    if message.reason.as_deref() != Some(DeadReason::Rejected.as_str()) {
+pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Failure> {
+    if message.saga.is_some() || message.reason.as_deref() != Some(DeadReason::Rejected.as_str()) {
         return Ok(None);
     }
     let MessageInput {
@@ -33,7 +34,7 @@ pub(super) fn command(message: &MessageView<'_>) -> Result<Option<String>, Error
         check: _,
         check_after_seconds: _,
         topic: _,
-    } = message.to_input(ResendKind::Corrected).map_err(|source| Error::Answer { source })?;
+    } = message.to_input(ResendKind::Corrected).map_err(Failure::failed)?;
     let content = content.as_deref().map(single_line).filter(|content| content.len() <= MAX_INLINE_CONTENT);
     let options = [
         ("sender", sender_service),

@@ -210,6 +210,11 @@ const ITEM: &[Column] = &[
     ("metadata", "/metadata"),
     ("topic", "/topic"),
     ("publication", "/publication_id"),
+    ("saga", "/saga/id"),
+    ("step", "/saga/step"),
+    ("phase", "/saga/phase"),
+    ("schedule", "/schedule/name"),
+    ("scheduled for", "/schedule/scheduled_at"),
     ("ordering key", "/ordering_key"),
     ("priority", "/priority"),
     ("retries", "/retry_count"),
@@ -253,8 +258,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Makes the hub wait for the end of the message, if `seconds` is set.
-fn with_wait(mut call: Call, seconds: Option<u32>) -> Call {
+/// Makes the hub wait for the end of a message or a saga, if `seconds` is set.
+pub(super) fn with_wait(mut call: Call, seconds: Option<u32>) -> Call {
     let Some(seconds) = seconds else { return call };
     push_query(&mut call.path, "wait", &seconds.to_string());
     call.long()

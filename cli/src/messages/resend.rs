@@ -1,7 +1,7 @@
 //! `messages resend`: sends messages that have ended again, as new ones.
 
 use hub_core::id::MessageId;
-use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, ResendKind};
+use message_hub_client::{Call, Client, MessageStatus, MessageView, ResendKind};
 
 use super::show_accepted;
 use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
@@ -50,7 +50,7 @@ impl Resend {
             output::note(&format!("error: {reason}"));
             return Err(Failure::Reported(Exit::Refused));
         }
-        let request = message.to_input(ResendKind::Unchanged).map_err(|source| Error::Answer { source })?;
+        let request = message.to_input(ResendKind::Unchanged).map_err(Failure::failed)?;
         let body = serde_json::to_string(&request).map_err(Failure::failed)?;
         let call = Call::post("/api/v1/messages").json(body).key(self.idempotency_key);
         match client.send(call).await {

@@ -384,6 +384,35 @@ async fn topics_and_consumers(api: &Contract, url: &str, name: &str) -> anyhow::
     Ok(())
 }
 
+async fn sagas_and_schedules(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
+    let call =
+        async |status, method, path: &str, body| api.expect_status(status, method, url, path, body).await;
+    let step = json!({"name": "only", "target_service": name, "action": {"message_type": "test.made", "content": 1}});
+    let started = call(
+        200,
+        Method::POST,
+        "/api/v1/sagas?wait=60",
+        Some(json!({"sender_service": "tester", "steps": [step]})),
+    )
+    .await?;
+    let saga = format!("/api/v1/sagas/{}", started["id"].as_str().context("no id")?);
+    for (action, body) in
+        [("abort", None), ("retry", None), ("resolve", Some(json!({"outcome": "done", "note": "n"})))]
+    {
+        call(409, Method::POST, &format!("{saga}/{action}"), body).await?;
+    }
+
+    let schedule = format!("/api/v1/schedules/{name}");
+    call(201, Method::PUT, &schedule, Some(json!({"cron": "@yearly", "message": message(name)}))).await?;
+    for (status, action) in [(200, "disable"), (202, "run"), (200, "enable")] {
+        call(status, Method::POST, &format!("{schedule}/{action}"), None).await?;
+    }
+    for path in [&saga, &schedule, "/api/v1/sagas", "/api/v1/schedules"] {
+        call(200, Method::GET, path, None).await?;
+    }
+    call(204, Method::DELETE, &schedule, None).await.map(drop)
+}
+
 async fn removal(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let delete = Method::DELETE;
     api.expect_status(204, delete.clone(), url, &format!("/api/v1/services/{name}/instances/one"), None)
@@ -420,6 +449,7 @@ async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result
 async fn every_call(api: &Contract, node: &TestNode, name: &str, receiver: &Receiver) -> anyhow::Result<()> {
     services(api, &node.url, name, receiver).await?;
     topics_and_consumers(api, &node.url, name).await?;
+    sagas_and_schedules(api, &node.url, name).await?;
     breakers(api, &node.url, name).await?;
     messages(api, &node.url, name).await?;
     transactions(api, &node.url, name).await?;

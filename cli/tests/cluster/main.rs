@@ -17,6 +17,7 @@ mod manifests;
 mod patterns;
 mod quorum_loss;
 mod recovery;
+mod sagas;
 #[path = "../../../api/tests/interface/schema.rs"]
 mod schema;
 mod settings;

@@ -124,3 +124,37 @@ async fn pruning_needs_a_yes_and_an_empty_backlog() -> anyhow::Result<()> {
     node.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schedules_are_applied_with_their_targets_exported_and_pruned() -> anyhow::Result<()> {
+    let (mut node, folder) = start().await?;
+    let user = User { home: folder.path(), url: &node.url };
+    let write = |text: String| fs::write(folder.path().join("hub.yaml"), text);
+    let schedule = |target: &str, kind: &str| {
+        let message = format!(
+            "{{sender_service: shop, target_service: {target}, message_type: {kind}, content: {{a: null}}}}"
+        );
+        format!("label: shop\nschedules:\n  nightly: {{cron: '@yearly', message: {message}}}\n")
+    };
+    let service =
+        |kind: &str| format!("services:\n  mail: {{delivery: {{mode: pull}}, message_types: [{kind}]}}");
+
+    write(schedule("mial", "old") + &service("old"))?;
+    assert_eq!(user.run("apply -f hub.yaml").await?.0, Some(2));
+    for kind in ["old", "new"] {
+        write(schedule("mail", kind) + &service(kind))?;
+        assert_eq!(user.succeed("apply -f hub.yaml").await?[1]["kind"], "schedule");
+    }
+    user.succeed("schedules disable nightly").await?;
+    assert_eq!(user.succeed("apply -f hub.yaml").await?, json!([]), "an operator's decision stays");
+    write(user.succeed("export --label shop").await?.to_string())?;
+    assert_eq!(user.succeed("apply -f hub.yaml --prune").await?, json!([]));
+
+    write(schedule("mail", "new"))?;
+    assert_eq!(user.run("apply -f hub.yaml --prune --yes").await?.0, Some(2), "its target cannot be pruned");
+    write(format!("label: shop\n{}", service("new")))?;
+    user.succeed("apply -f hub.yaml --prune --yes").await?;
+    assert_eq!(user.succeed("schedules list").await?["items"], json!([]));
+    node.stop().await;
+    Ok(())
+}

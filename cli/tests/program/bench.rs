@@ -37,8 +37,8 @@ fn a_lost_delivery_is_seen() -> anyhow::Result<()> {
 }
 
 #[test]
-fn topics_order_pull_and_replies_are_measured_without_loss() -> anyhow::Result<()> {
-    for subject in ["topic", "ordered", "pull", "reply"] {
+fn topics_order_pull_replies_and_sagas_are_measured_without_loss() -> anyhow::Result<()> {
+    for subject in ["topic", "ordered", "pull", "reply", "sagas"] {
         let (exit, report) =
             report(&[subject, "--nodes", "1", "--clients", "4", "--duration", "1s", "--warm-up", "0s"])?;
         assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{subject}: {report}");

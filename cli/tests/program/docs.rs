@@ -79,6 +79,8 @@ fn every_error() -> anyhow::Result<()> {
         (1400, "Cluster"),
         (1500, "Circuit breakers"),
         (1600, "Transactions"),
+        (1700, "Sagas"),
+        (1800, "Schedules"),
         (2000, "Nodes"),
         (3000, "Command line"),
     ];

@@ -1,17 +1,22 @@
-//! The rows that every store keeps of an ended transaction.
+//! The rows that every store keeps of an ended transaction or saga.
+
+use uuid::{Builder, Uuid};
 
 use super::transaction_to_bytes;
+use super::wire::saga_to_bytes;
+use crate::message::hash_parts;
+use crate::saga::Saga;
 use crate::time::Timestamp;
 use crate::transaction::{Transaction, TransactionId};
 
 /// A row of the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveRow {
-    /// The transaction's id, or [the one made from its key](TransactionId::from_key).
-    pub id: TransactionId,
-    /// When the transaction ended. Both of its rows are kept for the same time from then on.
+    /// The id of the transaction or saga, or one that is made from its key.
+    pub id: Uuid,
+    /// When it ended. Both of its rows are kept for the same time from then on.
     pub ended_at: Timestamp,
-    /// The output of [`transaction_to_bytes`].
+    /// What the store keeps, and never reads.
     pub record: Vec<u8>,
 }
 
@@ -22,7 +27,11 @@ impl ArchiveRow {
     #[must_use]
     pub fn for_transaction(transaction: &Transaction) -> Vec<Self> {
         let Some(ended_at) = transaction.ended_at() else { return Vec::new() };
-        let row = |id, of: &Transaction| Self { id, ended_at, record: transaction_to_bytes(of) };
+        let row = |id: TransactionId, of: &Transaction| Self {
+            id: id.0,
+            ended_at,
+            record: transaction_to_bytes(of),
+        };
         let mut rows = vec![row(transaction.id, transaction)];
         if let Some((key, _)) = &transaction.key {
             let brief = Transaction {
@@ -34,6 +43,32 @@ impl ArchiveRow {
             rows.push(row(TransactionId::from_key(&transaction.owner, key), &brief));
         }
         rows
+    }
+
+    /// The same for a saga. Its second row holds only its id.
+    #[must_use]
+    pub fn for_saga(saga: &Saga) -> Vec<Self> {
+        let Some(ended_at) = saga.ended_at() else { return Vec::new() };
+        let mut rows = vec![Self { id: saga.id.0, ended_at, record: saga_to_bytes(saga) }];
+        if let Some((key, _)) = &saga.definition.key {
+            rows.push(Self {
+                id: Self::saga_key_id(&saga.definition.owner, key),
+                ended_at,
+                record: saga.id.0.into(),
+            });
+        }
+        rows
+    }
+
+    pub(crate) fn saga_key_id(owner: &str, key: &str) -> Uuid {
+        Self::key_id(&["saga", owner, key])
+    }
+
+    /// The id of a second row. It is a UUIDv5, so it is never the id of a transaction or a saga. The hash is a strong one, because
+    /// callers choose their keys: nobody may find one that leads to the id of another caller's key. Archives hold these ids, so
+    /// never change how they are made.
+    pub(crate) fn key_id(parts: &[&str]) -> Uuid {
+        Builder::from_sha1_bytes(hash_parts(parts)).into_uuid()
     }
 }
 
@@ -72,9 +107,9 @@ mod tests {
         let whole = ended();
         let rows = ArchiveRow::for_transaction(&whole);
         let read = |row: &ArchiveRow| transaction_from_bytes(&row.record).unwrap();
-        assert_eq!((rows.len(), rows[0].id, read(&rows[0])), (2, whole.id, whole.clone()));
+        assert_eq!((rows.len(), TransactionId(rows[0].id), read(&rows[0])), (2, whole.id, whole.clone()));
         assert_eq!(
-            (rows[1].id, rows[1].ended_at),
+            (TransactionId(rows[1].id), rows[1].ended_at),
             (TransactionId::from_key("shop", "order-7"), rows[0].ended_at)
         );
         let brief = read(&rows[1]);

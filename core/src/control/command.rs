@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BreakerCommand, Formats, JobCommand, TopicCommand, TransactionCommand};
+use super::{
+    BreakerCommand, Formats, JobCommand, SagaCommand, ScheduleCommand, TopicCommand, TransactionCommand,
+};
 use crate::breaker;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
@@ -334,6 +336,10 @@ pub enum Command {
     Job(JobCommand),
     /// A command about a topic.
     Topic(TopicCommand),
+    /// A command about sagas.
+    Saga(SagaCommand),
+    /// A command about a schedule.
+    Schedule(ScheduleCommand),
     /// Ends the restore hold of a restored cluster, which then calls targets, instances and participants. Replies with `Done`.
     /// Only a cluster under a restore hold gets this command, and every version that can be part of one can read it.
     Resume,

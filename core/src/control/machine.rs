@@ -6,8 +6,8 @@ use uuid::Uuid;
 use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
-    Command, Formats, Refusal, Reply, State, breakers, decisions, formats, jobs, members, pauses, services,
-    topics, transactions,
+    Command, Formats, Refusal, Reply, State, breakers, decisions, formats, jobs, members, pauses, sagas,
+    schedules, services, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -117,6 +117,8 @@ impl Machine {
             Command::Transaction(command) => transactions::apply(state, cx, request, command),
             Command::Job(command) => jobs::apply(state, command),
             Command::Topic(command) => topics::apply(state, command),
+            Command::Saga(command) => sagas::apply(state, command),
+            Command::Schedule(command) => schedules::apply(state, command),
             Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
             Command::Resume => {
                 if state.restore_hold.take().is_some() {

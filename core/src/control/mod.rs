@@ -1,5 +1,5 @@
-//! The replicated control state machine: members, the service registry, subscriptions, breakers, transactions, bulk jobs, and
-//! the table of repeated requests.
+//! The replicated control state machine: members, the service registry, subscriptions, breakers, transactions, sagas,
+//! schedules, bulk jobs, and the table of repeated requests.
 
 mod archive;
 mod breaker_command;
@@ -17,6 +17,10 @@ mod recovery;
 mod reply;
 mod requests;
 mod restore;
+mod saga_command;
+mod sagas;
+mod schedule_command;
+mod schedules;
 mod services;
 mod state;
 #[cfg(test)]
@@ -38,7 +42,9 @@ pub use members::Member;
 pub use recovery::{ServiceRecoveries, ServiceRecovery};
 pub use reply::{Refusal, Reply};
 pub use restore::{RestoreHold, RestoreParams};
+pub use saga_command::SagaCommand;
+pub use schedule_command::{ScheduleChange, ScheduleCommand};
 pub use state::{OperatorDecisions, State};
 pub use topic_command::TopicCommand;
 pub use transaction_command::{DriverStep, TransactionCommand};
-pub use wire::{transaction_from_bytes, transaction_to_bytes};
+pub use wire::{saga_from_bytes, transaction_from_bytes, transaction_to_bytes};

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::breaker::{Record, Refused};
-use crate::id::NodeId;
+use crate::id::{MessageId, NodeId};
 use crate::job::Job;
 use crate::registry::{DeliveryMode, Service};
+use crate::saga::{self, Saga};
+use crate::schedule::{self, Schedule};
 use crate::transaction::{self, Transaction};
 
 /// Why a command had no effect.
@@ -78,6 +80,12 @@ pub enum Refusal {
     /// The registration has a signing secret that is not valid for the service.
     #[error("signing secret is not valid for this service")]
     SecretMismatch,
+    /// The saga refused it.
+    #[error(transparent)]
+    Saga(#[from] saga::Refused),
+    /// The schedule refused it.
+    #[error(transparent)]
+    Schedule(#[from] schedule::Refused),
 }
 
 impl Refusal {
@@ -87,6 +95,8 @@ impl Refusal {
         matches!(
             self,
             Self::TooManyJobs
+                | Self::Saga(saga::Refused::TooMany)
+                | Self::Schedule(schedule::Refused::TooManyFirings)
                 | Self::Transaction(R::TooMany { .. } | R::MetadataFull | R::BranchesOpen { .. })
         )
     }
@@ -118,6 +128,17 @@ pub enum Reply {
     Transaction(Arc<Transaction>),
     /// The job as it is after the whole entry (on a repeat: as it is now). `Refused(NoJob)` if it is forgotten.
     Job(Arc<Job>),
+    /// The saga as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is forgotten.
+    Saga(Arc<Saga>),
+    /// The schedule as it is after the whole entry (on a repeat: as it is now). `Refused(Missing)` if it is gone by then.
+    Schedule {
+        /// The schedule.
+        schedule: Arc<Schedule>,
+        /// Whether it is new.
+        created: bool,
+    },
+    /// The message of a schedule's run.
+    Fired(MessageId),
     /// The command had no effect.
     Refused(Refusal),
     /// The command was skipped: this version does not know it.

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::{OrdMap, Vector};
+use uuid::Uuid;
 
-use super::{Command, JobCommand, Refusal, Reply, ServiceChange, State};
+use super::{Command, JobCommand, Refusal, Reply, SagaCommand, ScheduleCommand, ServiceChange, State};
 use crate::codec::Command as _;
 use crate::hash::StableHash;
-use crate::id::{NodeId, RequestId, ServiceName};
+use crate::id::{MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
 use crate::job::{JobId, JobSpec};
 use crate::time::Timestamp;
 use crate::transaction::{self, TransactionId};
+use crate::{saga, schedule};
 
 /// The reply to a command, kept small: it names a service instead of copying it, and shows the service as it is when the
 /// reply is sent.
@@ -28,6 +30,9 @@ pub(super) enum CachedReply {
     Breaker(ServiceName),
     Transaction(TransactionId),
     Job(JobId),
+    Saga(SagaId),
+    Schedule { name: ScheduleName, created: bool },
+    Fired(MessageId),
 }
 
 impl CachedReply {
@@ -60,6 +65,15 @@ impl CachedReply {
                 Some(job) => Reply::Job(Arc::clone(job)),
                 None => Reply::Refused(Refusal::NoJob),
             },
+            Self::Saga(id) => match state.sagas.get(*id) {
+                Some(saga) => Reply::Saga(Arc::clone(saga)),
+                None => Reply::Refused(saga::Refused::Missing.into()),
+            },
+            Self::Schedule { name, created } => match state.schedules.get(name) {
+                Some(schedule) => Reply::Schedule { schedule: Arc::clone(schedule), created: *created },
+                None => Reply::Refused(schedule::Refused::Missing.into()),
+            },
+            Self::Fired(message) => Reply::Fired(*message),
             Self::Refused(refusal) => Reply::Refused(refusal.clone()),
         }
     }
@@ -157,9 +171,10 @@ impl RequestTable {
     }
 }
 
-/// Distinguishes a repeat from another command with the same request id. Secrets and the time of a job command are left out, because
-/// each node that a request reaches has its own. A newer version of a command must keep the fingerprint of its first version for
-/// everything that the first version could express, since replicas of both versions compare stored fingerprints.
+/// Distinguishes a repeat from another command with the same request id. Secrets, times and the current message of a saga are left
+/// out, because each node that a request reaches finds its own. A newer version of a command must keep the fingerprint of its
+/// first version for everything that the first version could express, since replicas of both versions compare stored
+/// fingerprints.
 pub(super) fn fingerprint(command: &Command) -> u64 {
     let envelope = match command {
         Command::Register(registration) if !registration.is_own_secret => {
@@ -184,6 +199,20 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
         }
         Command::Job(JobCommand::Stop { job, by, .. }) => {
             Command::Job(JobCommand::Stop { job: *job, by: Arc::clone(by), at: Timestamp::EPOCH }).encode()
+        }
+        Command::Saga(command) => {
+            let mut blank = command.clone();
+            if let SagaCommand::Retry { message, .. } | SagaCommand::Resolve { message, .. } = &mut blank {
+                *message = MessageId(Uuid::nil());
+            }
+            Command::Saga(blank).encode()
+        }
+        Command::Schedule(command) => {
+            let mut blank = command.clone();
+            if let ScheduleCommand::Change { date, .. } = &mut blank {
+                *date = Timestamp::EPOCH;
+            }
+            Command::Schedule(blank).encode()
         }
         other => other.encode(),
     };

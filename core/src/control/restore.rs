@@ -56,6 +56,7 @@ impl Machine {
         state.cluster = Some(restore.cluster);
         state.restore_hold = Some(RestoreHold { backup_at: restore.backup_at });
         jobs::stop_all(state);
+        state.sagas.mark_restored(state.clock);
         if state.transactions.open() > 0 {
             let since = state.clock;
             state.transactions.pause.get_or_insert_with(|| Pause { by: Arc::from("restore"), since });

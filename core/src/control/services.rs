@@ -403,7 +403,7 @@ pub(super) fn rotate_secret(
     let old = find(state, name)?;
     let mut new = (*old).clone();
     let until = state.clock.plus(SECRET_OVERLAP);
-    new.secrets.retain(|held| held.is_valid_at(state.clock) && held.value != *secret);
+    new.secrets.retain(|held| held.is_valid_at(state.clock) && !held.has_value(secret));
     for held in &mut new.secrets {
         held.valid_until = Some(held.valid_until.map_or(until, |end| end.min(until)));
     }

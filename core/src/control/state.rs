@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -9,14 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{Formats, Member, RestoreHold, ServiceRecoveries};
 use crate::breaker::{Config, Record};
-use crate::id::{InstanceId, NodeId, ServiceName};
+use crate::id::{InstanceId, MessageId, NodeId, ScheduleName, ServiceName};
 use crate::job::Jobs;
 use crate::registry::{Pause, Service};
+use crate::saga::Sagas;
+use crate::schedule::{Firing, Schedule};
 use crate::time::Timestamp;
 use crate::topic::Subscription;
 use crate::transaction::{TransactionId, Transactions};
 
-/// Members, services, breakers, transactions and jobs at one log index.
+/// Members, services, breakers, transactions, sagas, schedules and jobs at one log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The cluster's id; `None` before it is founded.
@@ -43,6 +46,15 @@ pub struct State {
     pub decisions: OrdMap<ServiceName, OperatorDecisions>,
     /// The transactions that are open, and those that ended recently.
     pub transactions: Transactions,
+    /// The sagas that are open, and those that ended recently.
+    #[serde(default)]
+    pub sagas: Sagas,
+    /// The schedules.
+    #[serde(default)]
+    pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,
+    /// The runs of schedules that are not sent yet, by the ids of their messages.
+    #[serde(default)]
+    pub firings: OrdMap<MessageId, Arc<Firing>>,
     /// The bulk jobs that run, and the last ones that ended.
     #[serde(default)]
     pub jobs: Jobs,
@@ -76,6 +88,12 @@ impl State {
     #[must_use]
     pub const fn transactions_paused(&self) -> bool {
         self.transactions.pause.is_some() || self.restore_hold.is_some()
+    }
+
+    /// See [`Service::max_age`].
+    #[must_use]
+    pub fn max_age(&self, target: &ServiceName) -> Option<Duration> {
+        self.services.get(target)?.max_age()
     }
 
     /// Whether the id was issued by this cluster, or by one whose state it was restored from.

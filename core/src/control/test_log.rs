@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::{Command, Machine, Reply};
+use super::{Command, Formats, Machine, Reply, RestoreParams};
 use crate::codec::{Command as _, Decoded};
 use crate::id::RequestId;
 use crate::invariant;
@@ -21,4 +21,16 @@ pub(super) fn apply_checked(machine: &mut Machine, command: Command) -> Reply {
     assert_eq!(restored, *machine);
     *machine = restored;
     reply
+}
+
+/// An empty state that writes the newest formats.
+pub(super) fn upgraded() -> Machine {
+    let mut machine = Machine::default();
+    assert_eq!(apply_checked(&mut machine, Command::FinishUpgrade(Formats::NEWEST)), Reply::Done);
+    machine
+}
+
+/// The state after it was restored from a backup.
+pub(super) fn restore(machine: Machine) -> Machine {
+    machine.restored(&RestoreParams { cluster: 2, incarnation: 2, backup_at: Timestamp::EPOCH }).0
 }

@@ -222,7 +222,7 @@ fn check_count(pointer: &str, count: usize, max: usize) -> Result<(), Refusal> {
     if count <= max { Ok(()) } else { Err(invalid(pointer, format!("must have at most {max} entries"))) }
 }
 
-fn check_note(note: &str) -> Result<(), Refusal> {
+pub(super) fn check_note(note: &str) -> Result<(), Refusal> {
     let fits = !note.trim().is_empty() && note.len() <= MAX_TEXT_BYTES && !note.chars().any(char::is_control);
     if fits {
         return Ok(());

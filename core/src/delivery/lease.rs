@@ -159,6 +159,7 @@ mod tests {
             status: if owner.is_some() { Status::Delivering } else { Status::Retrying },
             attempt: 3,
             claim: owner.map(|owner| ClaimSummary { owner, claimed_at: NOW }),
+            has_unanswered_attempt: false,
             retry_count: 2,
             max_retries: None,
             has_ordering_key: false,

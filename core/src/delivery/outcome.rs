@@ -226,7 +226,7 @@ pub enum DeadReason {
     TooOld,
     /// Older than `max_age`, and its target is not registered.
     NoTarget,
-    /// A copy of a publication found its subscriber's backlog full.
+    /// A copy of a publication, or the message of a schedule, found its target's backlog full.
     BacklogFull,
 }
 

@@ -192,6 +192,8 @@ impl JobSpec {
             && selector.after.is_none_or(|after| at >= after)
             && selector.before.is_none_or(|before| at < before)
             && at <= self.started_at.plus(MAX_CLOCK_SKEW)
+            // A saga would not know the new message.
+            && (self.action != Action::Resend || message.saga().is_none())
     }
 
     /// The time that `after` and `before` are compared with: when the letter died, or the message was accepted.

@@ -1,5 +1,7 @@
 //! Ids that every node computes alike, so that a step which is repeated after a crash stores its message only once.
 
+use std::time::Duration;
+
 use sha2::{Digest, Sha256};
 
 use crate::id::MessageId;
@@ -9,15 +11,27 @@ use crate::time::Timestamp;
 /// partitions, pruning and lists go by the id.
 #[must_use]
 pub fn derived_id(time: Timestamp, parts: &[&[u8]]) -> MessageId {
+    let millis = u64::try_from(time.as_millis()).unwrap_or(0);
+    MessageId(uuid::Builder::from_unix_timestamp_millis(millis, &hash_parts(parts)).into_uuid())
+}
+
+/// The first bytes of the SHA-256 of `parts`, each with its length. Stored ids depend on it.
+pub(crate) fn hash_parts<const N: usize>(parts: &[impl AsRef<[u8]>]) -> [u8; N] {
     let mut hash = Sha256::new();
-    for part in parts {
+    for part in parts.iter().map(AsRef::as_ref) {
         hash.update((part.len() as u64).to_le_bytes());
         hash.update(part);
     }
-    let mut bits = [0; 10];
-    bits.iter_mut().zip(hash.finalize()).for_each(|(to, from)| *to = from);
-    let millis = u64::try_from(time.as_millis()).unwrap_or(0);
-    MessageId(uuid::Builder::from_unix_timestamp_millis(millis, &bits).into_uuid())
+    let mut bytes = [0; N];
+    bytes.iter_mut().zip(hash.finalize()).for_each(|(to, from)| *to = from);
+    bytes
+}
+
+/// The `deliver_at` of a message with a derived id that is stored `now`. One that comes more than a second after its time is due
+/// from now on. Otherwise, it would look as if it had waited in its target's backlog.
+#[must_use]
+pub fn late_due_time(created_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
+    (now.since(created_at) > Duration::from_secs(1)).then_some(now)
 }
 
 #[cfg(test)]

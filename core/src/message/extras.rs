@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use crate::id::{MessageId, ServiceName};
+use crate::origin::{SagaContext, SagaOrigin, ScheduleOrigin};
 
 /// The extras of a message. Checksums cover their JSON text, so do not reorder the fields, and write a new one only if it is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +21,32 @@ pub struct Extras {
     /// That publication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publication_id: Option<MessageId>,
+    /// The step, if a saga has sent the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saga: Option<SagaExtras>,
+    /// The run, if a schedule has sent the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleOrigin>,
+}
+
+/// What the message of a saga carries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SagaExtras {
+    /// Its step.
+    pub origin: SagaOrigin,
+    /// JSON text of an object: the replies so far, by step.
+    pub replies: String,
+}
+
+impl SagaExtras {
+    /// What the target gets.
+    ///
+    /// # Errors
+    /// The stored replies are not JSON.
+    pub fn to_context(&self) -> Result<SagaContext, serde_json::Error> {
+        let SagaOrigin { id, step, phase } = self.origin.clone();
+        Ok(SagaContext { id, step, phase, replies: RawValue::from_string(self.replies.clone())? })
+    }
 }
 
 impl Extras {
@@ -26,6 +54,13 @@ impl Extras {
     #[must_use]
     pub fn keeping_reply() -> Arc<Self> {
         Arc::new(Self { keep_reply: true, ..Self::default() })
+    }
+
+    /// Approximate length of their text.
+    #[must_use]
+    pub fn size_hint(&self) -> usize {
+        // Escapes can double the replies.
+        128 + self.saga.as_ref().map_or(0, |saga| 2 * saga.replies.len())
     }
 
     /// The text that a store keeps.
@@ -56,6 +91,7 @@ mod tests {
             keep_reply: false,
             topic: Some("orders".parse().unwrap()),
             publication_id: Some(MessageId(Uuid::from_u128(1))),
+            ..Extras::default()
         };
         let text = r#"{"topic":"orders","publication_id":"00000000-0000-0000-0000-000000000001"}"#;
         assert_eq!(copy.to_json(), text);

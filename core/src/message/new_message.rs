@@ -161,7 +161,7 @@ impl NewMessage {
     pub fn size_hint(&self) -> usize {
         let [metadata, trace, key] = [&self.metadata, &self.traceparent, &self.ordering_key]
             .map(|text| text.as_deref().map_or(0, str::len));
-        let extras = self.extras.as_ref().map_or(0, |_| 128);
+        let extras = self.extras.as_deref().map_or(0, Extras::size_hint);
         104 + self.content.len() + metadata + trace + key + extras
     }
 }

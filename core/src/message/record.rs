@@ -5,9 +5,10 @@ use std::sync::Arc;
 use hub_types::message::AttemptView;
 use serde::{Deserialize, Serialize};
 
-use super::{Extras, Priority, Status};
+use super::{Extras, Priority, SagaExtras, Status};
 use crate::delivery::AttemptOutcome;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
+use crate::origin::ScheduleOrigin;
 use crate::time::Timestamp;
 
 /// The parts of a message that do not change after acceptance: the envelope that is sent to the target.
@@ -55,6 +56,18 @@ impl Message {
     pub fn publication(&self) -> Option<(&ServiceName, MessageId)> {
         let extras = self.extras.as_deref()?;
         extras.topic.as_ref().zip(extras.publication_id)
+    }
+
+    /// The step, if a saga has sent it.
+    #[must_use]
+    pub fn saga(&self) -> Option<&SagaExtras> {
+        self.extras.as_ref()?.saga.as_ref()
+    }
+
+    /// The run, if a schedule has sent it.
+    #[must_use]
+    pub fn schedule(&self) -> Option<&ScheduleOrigin> {
+        self.extras.as_ref()?.schedule.as_ref()
     }
 }
 

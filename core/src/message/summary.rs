@@ -23,6 +23,8 @@ pub struct Summary {
     pub retry_count: u32,
     /// Retries after the first attempt; the service's setting if `None`.
     pub max_retries: Option<u8>,
+    /// Whether an attempt has ended without a response, so that the target may have got it.
+    pub has_unanswered_attempt: bool,
     /// Whether it has an ordering key.
     pub has_ordering_key: bool,
     /// Its extras.

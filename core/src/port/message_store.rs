@@ -196,6 +196,8 @@ pub enum AcceptMode {
     /// Each message on its own, and none is refused for a full backlog: it is stored as the dead letter `backlog_full`, and its
     /// [`Accepted::status`] says so. Not for held messages. Needs the formats of version 0.3.
     DeadLetterIfFull,
+    /// Each message on its own, whatever its target's backlog holds.
+    Always,
 }
 
 /// How fresh a read must be.

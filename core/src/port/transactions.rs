@@ -1,14 +1,17 @@
-//! What transactions need from the rest of the hub: held messages and an archive in the message store, calls to participants, and
-//! notifications of their progress.
+//! What transactions and sagas need from the rest of the hub: held messages and an archive in the message store, and notifications
+//! of their progress.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use uuid::{Uuid, Version};
 
 use super::StoreError;
-use crate::id::{MessageId, ServiceName};
+use crate::control::{ArchiveRow, saga_from_bytes, transaction_from_bytes};
+use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{HoldKind, Status};
+use crate::saga::Saga;
 use crate::time::Timestamp;
 use crate::transaction::{Outcome, Transaction, TransactionId};
 
@@ -71,13 +74,29 @@ pub trait TransactionStore: Send + Sync + 'static {
         limit: u32,
     ) -> Result<Vec<HeldMessage>, StoreError>;
 
-    /// Stores transactions that have ended, at most 1,000. The rows of each are written
-    /// together, and one that is already there stays as is.
-    async fn archive(&self, ended: Vec<Arc<Transaction>>, deadline: Instant) -> Result<(), StoreError>;
+    /// Writes at most 1,000 groups of rows to the archive. The rows of a group are written together, and one that is already
+    /// there stays as is.
+    async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, deadline: Instant) -> Result<(), StoreError>;
+
+    /// The record of a row in the archive. Sees every write acknowledged before the call.
+    async fn read_archive(&self, id: Uuid, deadline: Instant) -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Stores transactions that have ended, at most 1,000.
+    async fn archive(&self, ended: Vec<Arc<Transaction>>, deadline: Instant) -> Result<(), StoreError> {
+        let groups = ended.iter().map(|transaction| ArchiveRow::for_transaction(transaction)).collect();
+        self.write_archive(groups, deadline).await
+    }
 
     /// An archived transaction, as it ended.
-    async fn archived(&self, id: TransactionId, deadline: Instant)
-    -> Result<Option<Transaction>, StoreError>;
+    async fn archived(
+        &self,
+        id: TransactionId,
+        deadline: Instant,
+    ) -> Result<Option<Transaction>, StoreError> {
+        let read =
+            self.read_archive(id.0, deadline).await?.as_deref().map(transaction_from_bytes).transpose();
+        read.map_err(|error| StoreError::Corrupt(format!("archived transaction {id}: {error}")))
+    }
 
     /// The archived transaction that `owner` began with this idempotency key, as it ended. Those that version 0.1 archived are
     /// not found by their keys.
@@ -97,7 +116,32 @@ pub trait TransactionStore: Send + Sync + 'static {
         }
     }
 
-    /// Deletes archived transactions that ended more than `retention` ago, at most `limit` of them. Returns whether there may
+    /// An archived saga, as it ended.
+    async fn archived_saga(&self, id: SagaId, deadline: Instant) -> Result<Option<Saga>, StoreError> {
+        // The other rows have ids of other versions.
+        if id.0.get_version() != Some(Version::SortRand) {
+            return Ok(None);
+        }
+        let read = self.read_archive(id.0, deadline).await?.map(saga_from_bytes).transpose();
+        read.map_err(|error| StoreError::Corrupt(format!("archived saga {id}: {error}")))
+    }
+
+    /// The archived saga that `owner` started with this idempotency key.
+    async fn archived_saga_by_key(
+        &self,
+        owner: &str,
+        key: &str,
+        deadline: Instant,
+    ) -> Result<Option<Saga>, StoreError> {
+        let Some(record) = self.read_archive(ArchiveRow::saga_key_id(owner, key), deadline).await? else {
+            return Ok(None);
+        };
+        let id = Uuid::from_slice(&record)
+            .map_err(|error| StoreError::Corrupt(format!("archived key of a saga: {error}")))?;
+        self.archived_saga(SagaId(id), deadline).await
+    }
+
+    /// Deletes transactions and sagas that ended more than `retention` ago, at most `limit` of them. Returns whether there may
     /// be more. Done by the node in charge of the store, as for [`MessageStore::sweep`](super::MessageStore::sweep).
     async fn prune_archive(
         &self,
@@ -131,7 +175,7 @@ impl WaitUntil {
     }
 }
 
-/// Tells about the progress of transactions, on any node.
+/// Tells about the progress of transactions and sagas, on any node.
 #[async_trait]
 pub trait TransactionNotifier: Send + Sync + 'static {
     /// Waits until `known` has got this far, or the deadline has passed. Returns the newest state that this node has seen.
@@ -142,4 +186,7 @@ pub trait TransactionNotifier: Send + Sync + 'static {
         until: WaitUntil,
         deadline: Instant,
     ) -> Arc<Transaction>;
+
+    /// Waits until the saga has ended or is stuck, in a state at or after `revision`. The caller limits the time.
+    async fn wait_for_saga(&self, id: SagaId, revision: u64);
 }

@@ -210,6 +210,12 @@ pub struct Service {
 }
 
 impl Service {
+    /// The age at which its messages become dead letters, if it differs from that of the hub.
+    #[must_use]
+    pub fn max_age(&self) -> Option<Duration> {
+        self.delivery.max_age_s.map(|seconds| Duration::from_secs(seconds.into()))
+    }
+
     /// If fewer instances than this (in percent) are healthy, all are used, because the fault may be the hub's.
     pub const PROTECT_PERCENT: usize = 30;
     /// While most instances look dead, each stays registered for at least this long.

@@ -9,13 +9,9 @@ use super::MetadataValues;
 use crate::control::State;
 use crate::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use crate::id::{MessageId, NodeId, ServiceName};
-use crate::message::{Attempt, Extras, Message, NewMessage, Record, derived_id};
+use crate::message::{Attempt, Extras, Message, NewMessage, Record, derived_id, late_due_time};
 use crate::registry::Service;
 use crate::time::Timestamp;
-
-/// A copy that is made later than this after its publication is due from then on. Otherwise, it would look as if it had waited
-/// in its subscriber's backlog.
-const MAX_PROMPT_DELAY: Duration = Duration::from_secs(1);
 
 /// The response of the attempt that fans a publication out.
 #[derive(Serialize, Deserialize)]
@@ -47,6 +43,8 @@ impl<'a> Publication<'a> {
             keep_reply: false,
             topic: Some(message.target.clone()),
             publication_id: Some(message.id),
+            saga: None,
+            schedule: message.schedule().cloned(),
         };
         Self {
             message,
@@ -84,8 +82,7 @@ impl<'a> Publication<'a> {
             traceparent,
             ordering_key,
         } = self.message.clone();
-        let max_age =
-            subscriber.delivery.max_age_s.map_or(max_age, |seconds| Duration::from_secs(seconds.into()));
+        let max_age = subscriber.max_age().unwrap_or(max_age);
         NewMessage {
             id: copy_id(self.message.id, created_at, subscriber.name.as_str()),
             sender,
@@ -96,7 +93,7 @@ impl<'a> Publication<'a> {
             correlation_id: self.correlation_id.clone(),
             priority,
             created_at,
-            deliver_at: (now.since(created_at) > MAX_PROMPT_DELAY).then_some(now),
+            deliver_at: late_due_time(created_at, now),
             expires_at,
             too_old_at: now.plus(max_age),
             max_retries,

@@ -5,9 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
-use uuid::{Builder, Uuid};
+use uuid::Uuid;
 
+use crate::control::ArchiveRow;
 use crate::hash::StableHash;
 use crate::id::{IdError, parse_id};
 
@@ -42,19 +42,10 @@ impl TransactionId {
         Self(Uuid::from_u128(open | proof(cluster, open)))
     }
 
-    /// Under this id, the archive finds the transaction that `owner` began with the idempotency key `key`. It is a UUIDv5, so
-    /// it is never the id of a transaction. The hash is a strong one, because callers choose their keys: nobody may find one that
-    /// leads to the id of another caller's key. Archives hold these ids, so never change how they are made.
+    /// Under this id, the archive finds the transaction that `owner` began with the idempotency key `key`.
     #[must_use]
     pub fn from_key(owner: &str, key: &str) -> Self {
-        let mut context = Sha256::new();
-        for part in [owner, key] {
-            context.update((part.len() as u64).to_le_bytes());
-            context.update(part);
-        }
-        let mut bytes = [0; 16];
-        bytes.iter_mut().zip(context.finalize()).for_each(|(to, from)| *to = from);
-        Self(Builder::from_sha1_bytes(bytes).into_uuid())
+        Self(ArchiveRow::key_id(&[owner, key]))
     }
 
     /// Log index of the entry with which it began.

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::id::MessageId;
 use crate::message::MessageStatus;
+use crate::origin::{SagaContext, ScheduleOrigin};
 use crate::time::Timestamp;
 
 /// How many messages to receive, and for how long.
@@ -75,6 +76,12 @@ pub struct ReceivedMessage<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
     pub publication_id: Option<MessageId>,
+    /// The step, if a saga has sent it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saga: Option<SagaContext>,
+    /// The run, if a schedule has sent it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleOrigin>,
     /// The trace that it belongs to, as in the header of a push.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]

@@ -1,4 +1,4 @@
-//! Identifiers: of nodes, messages, requests, services and instances.
+//! Identifiers: of nodes, messages, sagas, requests, services and instances.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
 use crate::hash::StableHash;
+use crate::time::Timestamp;
 
 /// A node of the cluster. Allocated from a log index, never used twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -25,7 +26,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// The text is not the id of a message or transaction.
+/// The text is not the id of a message, transaction or saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an id is a UUID, as `message-hub {issuer}` prints it")]
 pub struct IdError {
@@ -56,6 +57,12 @@ impl MessageId {
         i64::try_from(self.0.as_u128() >> 80).unwrap_or(i64::MAX)
     }
 
+    /// When it was made.
+    #[must_use]
+    pub fn time(self) -> Timestamp {
+        Timestamp::from_millis(self.timestamp_ms())
+    }
+
     /// The id as that of a test message. Senders cannot choose ids, so none of their messages can pass for a test.
     #[must_use]
     pub const fn for_test(self) -> Self {
@@ -80,6 +87,25 @@ impl FromStr for MessageId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         parse_id(text, "messages send").map(Self)
+    }
+}
+
+/// A saga: a UUIDv7, so that ids sort by the time of the start, and none is the id of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SagaId(pub Uuid);
+
+impl fmt::Display for SagaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for SagaId {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        parse_id(text, "sagas start").map(Self)
     }
 }
 
@@ -171,6 +197,18 @@ name!(
 name!(
     /// A participant's part in a transaction: 1-100 characters `[a-z0-9][a-z0-9._-]*`, unique within the transaction.
     BranchId,
+    check_name
+);
+
+name!(
+    /// A step of a saga: 1-100 characters `[a-z0-9][a-z0-9._-]*`, unique within the saga.
+    StepName,
+    check_name
+);
+
+name!(
+    /// A schedule: 1-100 characters `[a-z0-9][a-z0-9._-]*`.
+    ScheduleName,
     check_name
 );
 

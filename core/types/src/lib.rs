@@ -9,6 +9,7 @@ pub mod hash;
 pub mod id;
 pub mod message;
 pub mod message_input;
+pub mod origin;
 pub mod parse;
 pub mod resend;
 pub mod time;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::id::MessageId;
+use crate::origin::{SagaOrigin, ScheduleOrigin};
 use crate::time::Timestamp;
 
 /// A message with its current state.
@@ -55,6 +56,12 @@ pub struct MessageView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = "uuid"))]
     pub publication_id: Option<MessageId>,
+    /// The step, if a saga has sent it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saga: Option<SagaOrigin>,
+    /// The run, if a schedule has sent it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleOrigin>,
     /// True if the hub keeps the target's response as `reply`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::id::MessageId;
+use crate::id::{MessageId, SagaId};
 use crate::message::MessageView;
 use crate::message_input::MessageInput;
 
@@ -21,13 +21,24 @@ pub enum ResendKind {
     Corrected,
 }
 
+/// Why a message cannot be sent again.
+#[derive(Debug, thiserror::Error)]
+pub enum ResendError {
+    /// Its saga would not know the new message.
+    #[error("the message belongs to a saga, which alone can send it again: see `message-hub sagas get {0}`")]
+    Saga(SagaId),
+    /// Its metadata is not a JSON object.
+    #[error(transparent)]
+    Metadata(#[from] serde_json::Error),
+}
+
 impl MessageView<'_> {
     /// The request that sends this message again, as a new one. If the node has hidden the contents, the request has neither
     /// the original's content nor its metadata.
     ///
     /// # Errors
-    /// When the metadata is not a JSON object.
-    pub fn to_input(&self, kind: ResendKind) -> Result<MessageInput, serde_json::Error> {
+    /// See [`ResendError`].
+    pub fn to_input(&self, kind: ResendKind) -> Result<MessageInput, ResendError> {
         // No `..` in this function: whoever adds a field must decide whether a new message takes it over.
         let Self {
             id,
@@ -41,10 +52,12 @@ impl MessageView<'_> {
             max_retries,
             ordering_key,
             keep_reply,
+            saga,
             // A copy of a publication is sent again to its subscriber alone.
             topic: _,
             publication_id: _,
             // The original's schedule does not apply to the new message.
+            schedule: _,
             deliver_at: _,
             expires_at: _,
             // These say what became of the original.
@@ -62,6 +75,9 @@ impl MessageView<'_> {
             reply: _,
             copies: _,
         } = self;
+        if let Some(saga) = saga {
+            return Err(ResendError::Saga(saga.id));
+        }
         let content = (!contents_hidden).then(|| content.get().into());
         let metadata = metadata.as_deref().filter(|_| !contents_hidden);
         let (metadata, max_retries) = match kind {

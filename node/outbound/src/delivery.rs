@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hub_core::message::{MAX_REPLY_BYTES, Message};
+use hub_core::message::{MAX_REPLY_BYTES, Message, SagaExtras};
+use hub_core::origin::{SagaOrigin, ScheduleOrigin};
 use hub_core::registry::{BodyFormat, Instance, KeyFormat, Service};
 use hub_core::time::{Moment, with_dates};
 use hub_core::trace::TraceContext;
@@ -53,7 +54,7 @@ impl Delivery<'_> {
     pub fn to_call(&self, timeout: std::time::Duration) -> Option<Call> {
         let id = self.message.id.to_string();
         let created_at = with_dates(self.now, || self.message.created_at.to_string());
-        let body = match self.service.delivery.body {
+        let body = match self.body_format() {
             BodyFormat::Envelope => self.envelope(&id, &created_at),
             BodyFormat::Content => self.message.content.to_string(),
         };
@@ -68,6 +69,11 @@ impl Delivery<'_> {
             body_limit: if self.message.keeps_reply() { MAX_REPLY_BYTES } else { MAX_KEPT_BODY },
             send_state: SendState::default(),
         })
+    }
+
+    /// The steps of a saga always get the envelope: their replies do not fit into headers.
+    fn body_format(&self) -> BodyFormat {
+        if self.message.saga().is_some() { BodyFormat::Envelope } else { self.service.delivery.body }
     }
 
     fn uri(&self) -> Option<Uri> {
@@ -89,7 +95,7 @@ impl Delivery<'_> {
             content,
             metadata,
             ordering_key,
-            // The target gets the publication, but not what only steers the hub.
+            // The target gets the publication, the saga and the schedule, but not what only steers the hub.
             extras: _,
             // The caller has formatted these.
             id: _,
@@ -119,6 +125,16 @@ impl Delivery<'_> {
         }
         if let Some((topic, publication)) = self.message.publication() {
             let _ = write!(body, r#","topic":"{topic}","publication_id":"{publication}""#);
+        }
+        if let Some(SagaExtras { origin: SagaOrigin { id, step, phase }, replies }) = self.message.saga() {
+            let phase = phase.as_str();
+            let _ = write!(
+                body,
+                r#","saga":{{"id":"{id}","step":"{step}","phase":"{phase}","replies":{replies}}}"#
+            );
+        }
+        if let Some(ScheduleOrigin { name, scheduled_at }) = self.message.schedule() {
+            let _ = write!(body, r#","schedule":{{"name":"{name}","scheduled_at":"{scheduled_at}"}}"#);
         }
         body.push('}');
         body
@@ -158,7 +174,7 @@ impl Delivery<'_> {
                 headers.insert(name, value);
             }
         }
-        if self.service.delivery.body == BodyFormat::Content {
+        if self.body_format() == BodyFormat::Content {
             self.add_envelope_headers(&mut headers);
             let signature =
                 sign(&self.service.secrets, id, timestamp, &signed_headers(&headers), self.now.time);
@@ -184,6 +200,10 @@ impl Delivery<'_> {
         if let Some((topic, publication)) = self.message.publication() {
             add("ce-topic", topic.as_str());
             add("ce-publicationid", &publication.to_string());
+        }
+        if let Some(schedule) = self.message.schedule() {
+            add("ce-schedule", schedule.name.as_str());
+            add("ce-scheduledat", &schedule.scheduled_at);
         }
     }
 }

@@ -30,6 +30,8 @@ pub struct Restored {
     pub node: NodeId,
     /// Transactions that were open. They are paused.
     pub open_transactions: u64,
+    /// Sagas that were open. They are stuck.
+    pub open_sagas: usize,
 }
 
 /// Restores the backup into `data`, which must be empty or not exist. If this ends early, no node can start with the folder.
@@ -63,7 +65,13 @@ pub async fn restore(backup: &File, data: &Path) -> Result<Restored, CodedError>
     }
     folder.save(identity.restored(node))?;
     let open_transactions = state.transactions.open();
-    Ok(Restored { header, cluster: Uuid::from_u128(cluster), node, open_transactions })
+    Ok(Restored {
+        header,
+        cluster: Uuid::from_u128(cluster),
+        node,
+        open_transactions,
+        open_sagas: state.sagas.open().len(),
+    })
 }
 
 /// Begins a log that continues where the state ends, with one voter.

@@ -22,6 +22,10 @@ pub struct Summary {
     pub nodes: usize,
     /// Transactions that had not ended.
     pub open_transactions: u64,
+    /// Sagas that had not ended.
+    pub open_sagas: usize,
+    /// Schedules.
+    pub schedules: usize,
     /// The number of messages by status; `None` if a database stores them.
     pub messages: Option<Vec<(Status, u64)>>,
 }
@@ -69,6 +73,8 @@ pub async fn verify(backup: &File, scratch: &Path) -> Result<Summary, CodedError
         services: state.services.len(),
         nodes: state.members.len(),
         open_transactions: state.transactions.open(),
+        open_sagas: state.sagas.open().len(),
+        schedules: state.schedules.len(),
         messages,
     })
 }

@@ -1,8 +1,9 @@
-//! The first start after a recovery removes the nodes that were left behind from the cluster, and pauses transactions.
+//! The first start after a recovery removes the nodes that were left behind from the cluster, pauses transactions, and makes the
+//! open sagas stuck.
 
 use std::time::{Duration, Instant};
 
-use hub_core::control::{Command, Formats, Refusal, Reply, TransactionCommand};
+use hub_core::control::{Command, Formats, Refusal, Reply, SagaCommand, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, Submitted};
@@ -36,7 +37,7 @@ pub(crate) fn ensure_not_interrupted(folder: &DataFolder) -> Result<(), CodedErr
     }
 }
 
-/// Removes all other members and pauses transactions, if this is the first start after a recovery.
+/// Removes all other members and stops transactions and sagas, if this is the first start after a recovery.
 ///
 /// # Errors
 /// The group did not start, or the disk failed. The next start tries again.
@@ -67,6 +68,16 @@ pub(crate) async fn finish(
         }
     }
     pause_transactions(context, groups, deadline).await.map_err(|error| failed(&error))?;
+    if !state.sagas.open().is_empty() {
+        let proposal = Submitted {
+            request: context.ids.request_id(),
+            command: Command::Saga(SagaCommand::MarkRestored),
+        };
+        groups.control.propose(proposal, deadline).await.map_err(|error| failed(&error))?;
+        warn!(
+            "the open sagas are stuck until you have checked them: `message-hub sagas list --status stuck`"
+        );
+    }
     let identity = identity.recovered();
     identity_writer.save(&identity)?;
     Ok(identity)

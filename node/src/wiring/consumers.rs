@@ -1,4 +1,5 @@
-//! Starts the workers that act on messages without calling a service: those for consumers, for callers that wait, and for topics.
+//! Starts the workers that act on messages without calling a service: those for consumers, for callers that wait, and for topics,
+//! sagas and schedules.
 
 use std::sync::Arc;
 
@@ -6,9 +7,11 @@ use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::port::{Consumers, MessageWatcher, StoreListener};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::consumers::{self, WaitingConsumers};
-use hub_node_workers::worker::delivery;
 use hub_node_workers::worker::fan_out::{self, DueTopics};
+use hub_node_workers::worker::sagas::SagaDriver;
+use hub_node_workers::worker::schedules::ScheduleDriver;
 use hub_node_workers::worker::watcher::Watcher;
+use hub_node_workers::worker::{delivery, driver};
 
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
@@ -93,5 +96,29 @@ pub(super) fn start(
     context.tasks.spawn_worker(task("watcher"), poller);
     context.tasks.spawn_worker(task("consumers"), consumer_worker);
     context.tasks.spawn_worker(FAN_OUT_TASK, fan_out);
+    start_drivers(context, groups, Arc::clone(&watcher)).map_err(metrics_error)?;
     Ok(ConsumerPorts { consumers: Arc::new(consumers), watcher })
+}
+
+/// Starts the drivers of sagas and schedules. They only work while this node leads.
+fn start_drivers(
+    context: &NodeContext,
+    groups: &Groups,
+    watcher: Arc<Watcher>,
+) -> Result<(), prometheus::Error> {
+    let ports = driver::Ports {
+        registry: groups.state.clone(),
+        control: groups.proposals(),
+        store: Arc::clone(&groups.messages.store),
+        queue: Arc::clone(&groups.messages.consumers),
+        max_age: context.settings.select(|config| config.messages.max_age),
+        clock: context.dyn_clock(),
+    };
+    let archive = Arc::clone(&groups.messages.transactions);
+    let retention = context.settings.select(|config| config.messages.retention);
+    let sagas = SagaDriver::new(ports.clone(), archive, watcher, retention, &context.registry)?;
+    let schedules = ScheduleDriver::new(ports, &context.registry)?;
+    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("sagas") }, sagas);
+    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("schedules") }, schedules);
+    Ok(())
 }

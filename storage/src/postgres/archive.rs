@@ -1,11 +1,9 @@
-//! The archive of ended transactions: written once, and read when no node has them in memory any more.
+//! The archive of ended transactions and sagas: written once, and read when no node has them in memory any more.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::{ArchiveRow, transaction_from_bytes};
+use hub_core::control::ArchiveRow;
 use hub_core::port::StoreError;
-use hub_core::transaction::{Transaction, TransactionId};
 use sqlx::Postgres;
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
@@ -37,17 +35,17 @@ pub(super) fn insert(
     sqlx::query(INSERT).bind(ids).bind(ends).bind(records)
 }
 
-/// Writes the ended transactions. Retries while the outcome is unknown.
+/// Writes the rows in one statement. Retries while the outcome is unknown.
 pub(super) async fn write(
     inner: &Inner,
-    ended: &[Arc<Transaction>],
+    groups: Vec<Vec<ArchiveRow>>,
     deadline: Instant,
 ) -> Result<(), StoreError> {
     let mut ids = Vec::new();
     let mut ends = Vec::new();
     let mut records = Vec::new();
-    for row in ended.iter().flat_map(|transaction| ArchiveRow::for_transaction(transaction)) {
-        ids.push(row.id.0);
+    for row in groups.into_iter().flatten() {
+        ids.push(row.id);
         ends.push(row.ended_at.as_millis());
         records.push(row.record);
     }
@@ -58,16 +56,10 @@ pub(super) async fn write(
     settle::execute_with_retry(inner, "archiving transactions", deadline, &mut false, query).await.map(drop)
 }
 
-/// Reads one transaction.
-pub(super) async fn read(
-    inner: &Inner,
-    id: TransactionId,
-    deadline: Instant,
-) -> Result<Option<Transaction>, PgError> {
-    let rows = inner.reads.read("reading the archive", deadline, || sqlx::query(SELECT).bind(id.0)).await?;
-    let Some(row) = rows.first() else { return Ok(None) };
-    let read = transaction_from_bytes(row::scalar(row)?);
-    read.map(Some).map_err(|error| PgError::Corrupt(format!("archived transaction {id}: {error}")))
+/// Reads the record of one row.
+pub(super) async fn read(inner: &Inner, id: Uuid, deadline: Instant) -> Result<Option<Vec<u8>>, PgError> {
+    let rows = inner.reads.read("reading the archive", deadline, || sqlx::query(SELECT).bind(id)).await?;
+    rows.first().map(row::scalar).transpose()
 }
 
 /// Deletes old transactions; returns whether there may be more.

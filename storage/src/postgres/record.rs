@@ -52,7 +52,8 @@ pub(super) static SELECT_MANY: LazyLock<String> = LazyLock::new(|| {
 pub(super) const SELECT_SUMMARIES: &str = "SELECT m.id, m.target_service, hub_millis(m.created_at) AS created_at, m.max_retries, \
      m.extras, m.ordering_key IS NOT NULL AS has_ordering_key, coalesce(d.status, m.status) AS status, \
      coalesce(d.attempt, m.attempt) AS attempt, coalesce(d.retry_count, m.retry_count) AS retry_count, d.owner, \
-     hub_millis(hub_now()) - hub_millis(d.claimed_at) AS claim_age \
+     hub_millis(hub_now()) - hub_millis(d.claimed_at) AS claim_age, \
+     coalesce(d.may_have_arrived, m.may_have_arrived) AS may_have_arrived \
      FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id]) LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id])";
 
 /// One message with its attempts.
@@ -139,6 +140,7 @@ fn read_summary(row: &PgRow, now: Timestamp) -> Result<Summary, PgError> {
         claim,
         retry_count: row::count(row, "retry_count")?,
         max_retries: max_retries.and_then(|retries| u8::try_from(retries).ok()),
+        has_unanswered_attempt: row::get(row, "may_have_arrived")?,
         has_ordering_key: row::get(row, "has_ordering_key")?,
         extras: row::extras(row, "extras")?,
     })

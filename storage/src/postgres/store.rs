@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::control::ArchiveRow;
 use hub_core::delivery::Settlement;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
@@ -13,7 +14,7 @@ use hub_core::port::{
     RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Transaction, TransactionId};
+use uuid::Uuid;
 
 use super::error::PgError;
 use super::inner::Inner;
@@ -240,15 +241,11 @@ impl TransactionStore for Store {
         held::list_held(self.inner(), before, after, limit).await.map_err(PgError::into_read_error)
     }
 
-    async fn archive(&self, ended: Vec<Arc<Transaction>>, deadline: Instant) -> Result<(), StoreError> {
-        archive::write(self.inner(), &ended, deadline).await
+    async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, deadline: Instant) -> Result<(), StoreError> {
+        archive::write(self.inner(), groups, deadline).await
     }
 
-    async fn archived(
-        &self,
-        id: TransactionId,
-        deadline: Instant,
-    ) -> Result<Option<Transaction>, StoreError> {
+    async fn read_archive(&self, id: Uuid, deadline: Instant) -> Result<Option<Vec<u8>>, StoreError> {
         archive::read(self.inner(), id, deadline).await.map_err(PgError::into_read_error)
     }
 

@@ -38,7 +38,8 @@ static SELECT_RECORDS: LazyLock<BulkStatement> = LazyLock::new(|| {
 static SELECT_SUMMARIES: LazyLock<BulkStatement> = LazyLock::new(|| {
     let head = format!(
         "SELECT {}, coalesce(d.status, m.status) AS status, coalesce(d.attempt, m.attempt) AS attempt, \
-         coalesce(d.retry_count, m.retry_count) AS retry_count, m.ordering_key IS NOT NULL AS has_ordering_key, {} \
+         coalesce(d.retry_count, m.retry_count) AS retry_count, m.ordering_key IS NOT NULL AS has_ordering_key, \
+         coalesce(d.may_have_arrived, m.may_have_arrived) AS may_have_arrived, {} \
          FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
         select_list("m", &["id", "target_service", "created_at", "max_retries", "extras"]),
         select_list("d", &["owner", "claimed_at"])
@@ -146,6 +147,7 @@ fn read_summary(row: &SqliteRow) -> Result<Summary, DbError> {
         claim: owner.zip(claimed_at).map(|(owner, claimed_at)| ClaimSummary { owner, claimed_at }),
         retry_count: column::get(row, "retry_count")?,
         max_retries: column::get(row, "max_retries")?,
+        has_unanswered_attempt: column::get(row, "may_have_arrived")?,
         has_ordering_key: column::get(row, "has_ordering_key")?,
         extras: column::extras(row, "extras")?,
     })

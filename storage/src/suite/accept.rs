@@ -335,3 +335,14 @@ pub(super) async fn a_full_backlog_makes_a_dead_letter_if_asked(harness: &Harnes
     );
     Ok(())
 }
+
+pub(super) async fn a_full_backlog_takes_the_messages_of_sagas(harness: &Harness) -> CaseResult {
+    harness.send(0..MAX_BACKLOG, "full").await?;
+    let message = harness.message(100, "sender", "full")?;
+    for _ in 0..2 {
+        let results = harness.accept_all(vec![message.clone()], AcceptMode::Always).await?;
+        ensure!(results.iter().all(Result::is_ok), "it was refused: {results:?}");
+    }
+    ensure_eq!(harness.backlog("full").await?.depth, MAX_BACKLOG + 1, "the depth");
+    Ok(())
+}

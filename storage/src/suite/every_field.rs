@@ -7,10 +7,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::message::{
-    Extras, Filter, Fingerprint, HoldKind, IdempotencyKey, Message, NewMessage, Priority, Record, Status,
+    Extras, Filter, Fingerprint, HoldKind, IdempotencyKey, Message, NewMessage, Priority, Record, SagaExtras,
+    Status,
 };
+use hub_core::origin::{SagaOrigin, SagaPhase, ScheduleOrigin};
 use hub_core::port::{Consistency, HeldMessage, HoldResolution, KeyUse, MessageStore, TransactionStore};
 use hub_core::time::Timestamp;
 
@@ -45,7 +47,19 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
         }),
         hold: Some(HoldKind::Sender { path: "/check".into(), check_at: now.plus(HOUR / 2) }),
         ordering_key: Some("\u{c4}da's \\ \"key\"".into()),
-        extras: Some(Arc::new(Extras { keep_reply: true, topic: Some(sender), publication_id: Some(id) })),
+        extras: Some(Arc::new(Extras {
+            keep_reply: true,
+            topic: Some(sender),
+            publication_id: Some(id),
+            saga: "pay".parse().ok().map(|step| SagaExtras {
+                origin: SagaOrigin { id: SagaId(id.0), step, phase: SagaPhase::Compensation },
+                replies: "{\"a\": \"\\u0000 \u{c4}\", \"n\": 1.50e2}".to_owned(),
+            }),
+            schedule: "nightly"
+                .parse()
+                .ok()
+                .map(|name| ScheduleOrigin { name, scheduled_at: "2027-01-01T02:30:00+01:00".to_owned() }),
+        })),
     }
 }
 

@@ -86,6 +86,7 @@ pub(super) async fn a_taken_message_is_leased_to_one_consumer_until_its_ack(harn
         status: Status::Delivering,
         attempt: 1,
         claim: Some(ClaimSummary { owner: NodeId::CONSUMER, claimed_at: harness.now() }),
+        has_unanswered_attempt: false,
         retry_count: 0,
         max_retries: Some(3),
         has_ordering_key: false,
@@ -290,5 +291,29 @@ pub(super) async fn the_listener_hears_of_due_and_ended_messages(harness: &Harne
     let pushed = harness.accept(harness.message(2, "sender", "target")?).await?.id;
     harness.deliver(&harness.claim_one("target").await?).await?;
     ensure_eq!(listener.ended.lock().clone(), [pulled, pushed], "ended");
+    Ok(())
+}
+
+pub(super) async fn a_message_that_expires_under_a_lease_may_have_arrived(harness: &Harness) -> CaseResult {
+    let mut ids = Vec::new();
+    for (number, target) in [(1, "puller"), (2, "absent")] {
+        let mut message = harness.message(number, "sender", target)?;
+        message.expires_at = Some(harness.now().plus(LEASE / 2));
+        ids.push(harness.accept(message).await?.id);
+    }
+    harness.take_one("puller").await?;
+    harness.advance(LEASE).await?;
+    // One sweep ends the lease, and perhaps only the next one the message.
+    for _ in 0..2 {
+        harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+    }
+    for (id, was_leased) in ids.into_iter().zip([true, false]) {
+        let summary = harness.summary(id).await?;
+        ensure_eq!(
+            (summary.status, summary.has_unanswered_attempt),
+            (Status::Expired, was_leased),
+            "its summary"
+        );
+    }
     Ok(())
 }

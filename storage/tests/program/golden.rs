@@ -155,8 +155,12 @@ fn with_virtual_time() -> Insert {
 
 fn with_key_and_extras() -> Insert {
     let mut insert = Insert { dead_letter_if_full: true, ..with_virtual_time() };
-    let extras =
-        Extras { keep_reply: true, topic: Some("news".parse().unwrap()), publication_id: Some(id(9)) };
+    let extras = Extras {
+        keep_reply: true,
+        topic: Some("news".parse().unwrap()),
+        publication_id: Some(id(9)),
+        ..Extras::default()
+    };
     insert.items[0].message.extras = Some(extras.into());
     insert.items[1].message.ordering_key = Some("käy".into());
     insert

@@ -6,6 +6,8 @@ pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod messages;
 pub(crate) mod overview;
+pub(crate) mod sagas;
+pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod services;
 pub(crate) mod topics;

@@ -1,4 +1,4 @@
-//! The search field at the top: an id, a correlation id, or a service.
+//! The search field at the top: an id, a correlation id, a service, or a schedule.
 
 use std::sync::Arc;
 
@@ -19,7 +19,11 @@ pub(crate) async fn search(State(console): State<Arc<Console>>, parts: Parts) ->
     };
     let part = path_segment(text);
     let is_id = text.len() >= 32 && text.chars().all(|char| char.is_ascii_hexdigit() || char == '-');
-    let kinds = if is_id { &["messages", "transactions", "services"][..] } else { &["services"] };
+    let kinds = if is_id {
+        &["messages", "transactions", "sagas", "services"][..]
+    } else {
+        &["services", "schedules"]
+    };
     for kind in kinds {
         match request.get_optional(&format!("/api/v1/{kind}/{part}")).await {
             Ok(found) if !found.is_null() => {

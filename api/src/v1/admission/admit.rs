@@ -111,9 +111,32 @@ impl LookupCache {
     pub(crate) fn new(hub: &Hub) -> Self {
         Self { state: hub.view.current(), refreshed: None, transactions: BTreeMap::new() }
     }
+
+    /// Treats a service as not registered.
+    pub(super) fn forget_service(&mut self, name: &str) {
+        if let Ok(name) = name.parse()
+            && self.state.topic(&name).is_none()
+        {
+            self.state.services.remove(&name);
+        }
+    }
 }
 
-impl Admission<'_> {
+impl<'a> Admission<'a> {
+    /// For messages that are not held, have registered targets, and whose caller does not wait.
+    pub(crate) fn immediate(hub: &'a Hub, caller: &'a Caller, trace: &'a Trace) -> Self {
+        Self {
+            hub,
+            caller,
+            trace,
+            scope: CommitScope::Immediate,
+            allow_unregistered: false,
+            waits: false,
+            now: hub.clock.now(),
+            deadline: hub.deadline(),
+        }
+    }
+
     /// Parses and checks one message. `key` is its idempotency key, unless it brings its own.
     pub(crate) async fn admit(
         &self,
@@ -121,18 +144,23 @@ impl Admission<'_> {
         key: Option<String>,
         cache: &mut LookupCache,
     ) -> AdmissionResult {
-        self.try_admit(text, key, cache).await.unwrap_or_else(AdmissionResult::Rejected)
+        match Draft::parse(text) {
+            Ok(draft) => {
+                self.admit_draft(draft, text, key, cache).await.unwrap_or_else(AdmissionResult::Rejected)
+            }
+            Err(error) => AdmissionResult::Rejected(not_json(text, error)),
+        }
     }
 
-    /// [`Self::admit`], with every rejection as an `Err`.
-    async fn try_admit(
+    /// [`Self::admit`] for the draft of `text`, with every rejection as an `Err`.
+    pub(super) async fn admit_draft(
         &self,
+        mut draft: Draft,
         text: &str,
         key: Option<String>,
         cache: &mut LookupCache,
     ) -> Result<AdmissionResult, Problem> {
         // Check the fields, and that the caller may send as this sender.
-        let mut draft = Draft::parse(text).map_err(|error| not_json(text, error))?;
         self.scope.check(&mut draft);
         if self.waits {
             prepare_wait(&mut draft, self.scope);
@@ -167,8 +195,8 @@ impl Admission<'_> {
                     Some(topic_has_no_reply(&target.name))
                 }
                 Some(target) => {
-                    if let Some(seconds) = target.delivery.max_age_s {
-                        message.too_old_at = message.due_at().plus(Duration::from_secs(seconds.into()));
+                    if let Some(max_age) = target.max_age() {
+                        message.too_old_at = message.due_at().plus(max_age);
                     }
                     let is_accepted = target.accepts(&message.message_type);
                     (!is_accepted).then(|| type_rejected(&target, &message.message_type))
@@ -360,7 +388,7 @@ fn type_rejected(service: &Service, message_type: &str) -> Problem {
 }
 
 /// Malformed text, with line and column.
-fn not_json(text: &str, error: hub_core::json::JsonError) -> Problem {
+pub(super) fn not_json(text: &str, error: hub_core::json::JsonError) -> Problem {
     match error {
         hub_core::json::JsonError::Malformed { at } => {
             let (line, column) = hub_core::json::line_and_column(text, at);

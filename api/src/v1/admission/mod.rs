@@ -5,13 +5,15 @@
 //! 3. `accept` stores it.
 //! 4. `attach` adds it to its transaction, if it has one.
 //!
-//! In a dry run, `dry_run` takes the place of the last two.
+//! In a dry run, `dry_run` takes the place of the last two. The messages of sagas and schedules pass the first step through
+//! `template`.
 
 mod accept;
 mod admit;
 mod attach;
 mod dry_run;
 mod rate_limit;
+mod template;
 
 pub(super) use accept::{AcceptOutcome, accept, mark_replayed};
 pub(super) use admit::{Admission, AdmissionResult, CommitScope, LookupCache};

@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::message::Message;
+use hub_core::message::{Message, SagaExtras};
 use hub_core::port::{Claimed, Receive, StoreError};
 use hub_core::registry::DeliveryMode;
 use hub_core::trace::TraceContext;
@@ -140,6 +140,8 @@ fn received_message(leased: &Claimed) -> Result<ReceivedMessage<'_>, serde_json:
         ordering_key: ordering_key.as_deref().map(Cow::Borrowed),
         topic: publication.map(|(topic, _)| topic.as_str().into()),
         publication_id: publication.map(|(_, id)| id),
+        saga: leased.message.saga().map(SagaExtras::to_context).transpose()?,
+        schedule: leased.message.schedule().cloned(),
         traceparent: trace.map(|trace| trace.parent.into()),
         tracestate: trace.and_then(|trace| trace.state).map(Cow::Borrowed),
         lease_until: leased.claim.lease_end,

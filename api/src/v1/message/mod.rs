@@ -18,7 +18,7 @@ pub use batch::{BatchInput, BatchItem, BatchView};
 pub use hub_types::message::{AcceptedView, AttemptView, MessagePage, MessageView, WaitingFor};
 pub use view::{CancelledView, HeldView};
 
-pub(super) use waiting::{forced_open, service_blocker};
+pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};
 
 pub(super) use filter::{NAME, READERS, list_query, visible_to};
 pub(super) use read::{authorize_change, conflict, find, no_message};

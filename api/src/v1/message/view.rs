@@ -42,6 +42,8 @@ fn message_view<'a>(
         ordering_key: message.ordering_key.as_deref().map(Cow::Borrowed),
         topic: message.publication().map(|(topic, _)| Cow::Borrowed(topic.as_str())),
         publication_id: message.publication().map(|(_, id)| id),
+        saga: message.saga().map(|saga| saga.origin.clone()),
+        schedule: message.schedule().cloned(),
         keep_reply: message.keeps_reply(),
         status: record.status.into(),
         retry_count: record.retry_count,

@@ -167,6 +167,13 @@ pub(super) fn dead_lettered(record: &Record) -> WaitingFor {
     let why =
         record.error_message.as_deref().or(record.dead_reason.as_deref()).unwrap_or("no reason is known");
     let id = record.message.id;
+    if let Some(saga) = record.message.saga() {
+        return WaitingFor::new(
+            "replay",
+            format!("the hub has given up: {why}; its saga shows what you can do"),
+        )
+        .action(format!("sagas get {}", saga.origin.id));
+    }
     if record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str()) {
         let explanation = format!(
             "the hub has given up: {why}; unless its target has changed, the same content would be refused again, so correct \
@@ -220,6 +227,29 @@ fn paused(name: &ServiceName, pause: Option<&Pause>) -> String {
         }
         None => format!("deliveries to {name} are paused"),
     }
+}
+
+/// The circuit breaker of a service, if an operator holds it open, or it is open until `retry_at`.
+pub(crate) fn breaker_blocker(
+    name: &ServiceName,
+    state: &State,
+    retry_at: Option<Timestamp>,
+) -> Option<WaitingFor> {
+    if let Some(breaker) = state.breakers.get(name)
+        && let Some(explanation) = forced_open(name, breaker)
+    {
+        return Some(
+            WaitingFor::new("circuit_breaker", explanation)
+                .until(breaker.mode_until)
+                .action(format!("breakers auto {name}")),
+        );
+    }
+    retry_at.is_some().then(|| {
+        let explanation = format!("the circuit breaker of {name} is open: its last calls failed");
+        WaitingFor::new("circuit_breaker", explanation)
+            .until(retry_at)
+            .action(format!("breakers show {name}"))
+    })
 }
 
 /// Who holds the breaker open, and why, if an operator does.

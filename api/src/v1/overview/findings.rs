@@ -16,6 +16,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
+use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
 
 /// If a message has waited for this long without another cause, its service does not keep up.
@@ -36,7 +37,7 @@ pub enum Severity {
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
-    /// `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+    /// `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`,
     /// `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
     /// `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
@@ -142,6 +143,7 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
     let mut found = cluster_findings(inputs);
     found.extend(pause_finding(inputs.state));
     found.extend(stuck_transactions_finding(inputs.state));
+    found.extend(stuck_sagas_finding(inputs.state));
     // A restored cluster delivers nothing to anybody, which is one finding.
     let restore_hold = inputs.state.restore_hold.is_some();
     let unregistered = inputs.backlogs.keys().filter(|name| !inputs.state.services.contains_key(*name));
@@ -255,7 +257,7 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
 
 fn pause_finding(state: &State) -> Option<Finding> {
     let resume = if state.restore_hold.is_some() { "cluster resume" } else { "transactions resume" };
-    let explanation = "all transactions are paused";
+    let explanation = "all transactions and sagas are paused";
     let finding = || Finding::new("transactions_paused", Severity::Warning, explanation, resume);
     state.transactions.pause.is_some().then(finding)
 }
@@ -273,6 +275,23 @@ fn stuck_transactions_finding(state: &State) -> Option<Finding> {
     let finding =
         Finding::new("transactions_stuck", Severity::Critical, explanation, "transactions list --stuck");
     Some(Finding { since: Some(first.created_at), ..finding })
+}
+
+fn stuck_sagas_finding(state: &State) -> Option<Finding> {
+    let mut stuck = state.sagas.open().values().filter(|saga| saga.stuck_reason().is_some());
+    let first = stuck.next()?;
+    let why = explain_stuck(first)?;
+    let (explanation, command) = match stuck.count() {
+        0 => (format!("a saga is stuck: {why}"), format!("sagas get {}", first.id)),
+        others => (
+            format!("{} sagas are stuck; in the oldest, {why}", others + 1),
+            "sagas list --status stuck".to_owned(),
+        ),
+    };
+    Some(Finding {
+        since: Some(first.updated_at),
+        ..Finding::new("sagas_stuck", Severity::Critical, explanation, &command)
+    })
 }
 
 /// Why the open messages of a service are not delivered.

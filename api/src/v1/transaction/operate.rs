@@ -111,7 +111,8 @@ fn is_resolved(
     Ok(branch.end == BranchEnd::Resolved { by: Arc::clone(by), note: Arc::clone(note) })
 }
 
-fn read_note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
+/// Reads what an operator has done by hand.
+pub(crate) fn read_note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
     let note = reader.required_text("note")?;
     if note.trim().is_empty() || note.len() > MAX_TEXT_BYTES || note.chars().any(char::is_control) {
         reader.invalid("note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters"));
@@ -122,6 +123,7 @@ fn read_note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
 /// Pause all transactions
 ///
 /// Until they are resumed, participants are not called, and no undecided transaction times out. Decisions do not change.
+/// Sagas do not move either, but their timeouts run on.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/pause",

@@ -5,7 +5,7 @@ use hub_core::registry::Instance;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Branch, BranchEnd, TransactionId};
 
-use crate::v1::message::{WaitingFor, forced_open};
+use crate::v1::message::{WaitingFor, breaker_blocker};
 
 /// Why a branch of the transaction `id` has not followed the decision yet. `retry_at` is the time until which the breaker of its
 /// service is open.
@@ -32,18 +32,8 @@ pub(super) fn waiting_for(
     if !service.instances.values().any(Instance::is_available) {
         return WaitingFor::new("instance", format!("no instance of {name} can be called")).action(health);
     }
-    if let Some(breaker) = state.breakers.get(name)
-        && let Some(explanation) = forced_open(name, breaker)
-    {
-        return WaitingFor::new("circuit_breaker", explanation)
-            .until(breaker.mode_until)
-            .action(format!("breakers auto {name}"));
-    }
-    if retry_at.is_some() {
-        let explanation = format!("the circuit breaker of {name} is open: its last calls failed");
-        return WaitingFor::new("circuit_breaker", explanation)
-            .until(retry_at)
-            .action(format!("breakers show {name}"));
+    if let Some(blocker) = breaker_blocker(name, state, retry_at) {
+        return blocker;
     }
     if matches!(branch.end, BranchEnd::Stuck { .. }) {
         let explanation =

@@ -1,4 +1,4 @@
-//! Measurements at a steady load: messages one by one or in batches, the delivery patterns, registry writes, reads.
+//! Measurements at a steady load: messages one by one or in batches, the delivery patterns, sagas, registry writes, reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use super::{Connection, Error, Harness, Load, LoadClient, LoadResult, Report, Sh
 
 /// How long to wait for an answer.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const SAGA_STEPS: usize = 3;
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub enum Operation {
     Pull,
     /// One message a request, which waits for the reply.
     Reply,
+    /// One saga a request, which waits for its end. The ledger has its messages.
+    Saga,
     /// Registrations that change something.
     Control,
     /// Reads of a service: fresh on any node, or from the node's own view.
@@ -131,6 +134,7 @@ impl Operation {
             }
             Self::Pull => "pull".to_owned(),
             Self::Reply => "request and reply".to_owned(),
+            Self::Saga => format!("sagas of {SAGA_STEPS} steps; accepted/s counts completed sagas"),
             Self::Control => "control".to_owned(),
             Self::Reads { stale: false } => "reads".to_owned(),
             Self::Reads { stale: true } => "stale reads".to_owned(),
@@ -160,7 +164,9 @@ async fn add_totals(
     if options.deliver {
         report.delivered = totals.delivered;
         report.lost = totals.missing();
-        report.delivery = Some(harness.ledger.lock().latency());
+        // The messages of a saga have arrived before its response.
+        report.delivery =
+            (!matches!(options.operation, Operation::Saga)).then(|| harness.ledger.lock().latency());
         report.missing = verify::statuses(harness, 20).await;
     } else {
         progress("looking every message up in the store");
@@ -212,6 +218,7 @@ pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<
         | Operation::Pull
         | Operation::ReadBack => "/api/v1/messages".to_owned(),
         Operation::Reply => "/api/v1/messages?wait=10".to_owned(),
+        Operation::Saga => "/api/v1/sagas?wait=10".to_owned(),
         Operation::Batch(_) => "/api/v1/messages/batch".to_owned(),
         Operation::Control => "/api/v1/services/register".to_owned(),
         Operation::Reads { stale } => {
@@ -253,7 +260,7 @@ pub(super) struct Client {
     operation: Operation,
     ledger: Arc<SharedLedger>,
     target: String,
-    /// Those that get a copy of a publication.
+    /// Those that get a copy of a publication, or the steps of a saga.
     subscribers: Arc<[String]>,
     padding: String,
     number: usize,
@@ -285,6 +292,18 @@ impl Client {
             r#","sender_service":"{SENDER}","message_type":"bench","content":{{"n":{number},"pad":"{}"}}}}"#,
             self.padding
         );
+    }
+
+    fn saga(&self) -> String {
+        let message =
+            format!(r#"{{"message_type":"bench","content":{{"n":{},"pad":"{}"}}}}"#, self.sent, self.padding);
+        let step = |(number, target)| {
+            format!(
+                r#"{{"name":"s{number}","target_service":"{target}","action":{message},"compensation":{message}}}"#
+            )
+        };
+        let steps: Vec<String> = (0..SAGA_STEPS).zip(self.subscribers.iter().cycle()).map(step).collect();
+        format!(r#"{{"sender_service":"{SENDER}","steps":[{}]}}"#, steps.join(","))
     }
 
     async fn read(&mut self, id: u128) -> Result<(), String> {
@@ -321,6 +340,7 @@ impl Client {
                     self.sent
                 );
             }
+            Operation::Saga => body = self.saga(),
             Operation::Reads { .. } => {}
         }
         body
@@ -354,6 +374,7 @@ impl LoadClient for Client {
                 Ok(1)
             }
             Operation::Topic => record_copies(&reply.body, &self.subscribers, &self.ledger),
+            Operation::Saga => record_saga(&reply.body, &self.ledger),
             Operation::Batch(_) => record_batch(&reply.body, &self.ledger),
             Operation::Control | Operation::Reads { .. } => Ok(1),
         }
@@ -370,13 +391,14 @@ pub(super) fn failure_reason(reply: &HttpResponse) -> String {
     }
 }
 
+#[derive(Deserialize)]
+struct Identified {
+    id: uuid::Uuid,
+}
+
 /// The id in the answer to one message.
 pub(super) fn message_id(body: &[u8]) -> Option<u128> {
-    #[derive(Deserialize)]
-    struct Accepted {
-        id: uuid::Uuid,
-    }
-    serde_json::from_slice::<Accepted>(body).ok().map(|accepted| accepted.id.as_u128())
+    serde_json::from_slice::<Identified>(body).ok().map(|accepted| accepted.id.as_u128())
 }
 
 /// Records the copies that an accepted publication promises.
@@ -388,6 +410,27 @@ fn record_copies(body: &[u8], subscribers: &[String], ledger: &SharedLedger) -> 
         ledger.lock().accept(copy_id(id, created_at, subscriber).0.as_u128(), now);
     }
     Ok(subscribers.len() as u64)
+}
+
+/// Records the messages of a saga; fails unless it is completed.
+fn record_saga(body: &[u8], ledger: &SharedLedger) -> Result<u64, String> {
+    #[derive(Deserialize)]
+    struct SagaView {
+        status: String,
+        steps: Vec<StepView>,
+    }
+    #[derive(Deserialize)]
+    struct StepView {
+        messages: Vec<Identified>,
+    }
+    let saga: SagaView = serde_json::from_slice(body).map_err(|_| "a 2xx answer without a saga")?;
+    if saga.status != "completed" {
+        return Err(format!("the saga is {}", saga.status));
+    }
+    for message in saga.steps.iter().flat_map(|step| &step.messages) {
+        ledger.lock().accept(message.id.as_u128(), source::instant());
+    }
+    Ok(1)
 }
 
 /// Records every accepted message of a batch; fails if any was refused.

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::frozen::frozen;
+use super::saga::{self, SagaCommandV1};
+use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
     KIND_ADMIT, KIND_CHANGE_AT, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE, KIND_FINISH_UPGRADE,
     KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE,
-    KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SET_DRAINING, KIND_SET_HEALTH,
-    KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING,
+    KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
@@ -368,6 +370,10 @@ impl codec::Command for Command {
             Self::Transaction(command) => transaction_command::encode(command),
             Self::Job(command) => job::encode(command),
             Self::Topic(command) => topic::encode(command),
+            Self::Saga(command) => Envelope::required(KIND_SAGA, 1, &SagaCommandV1::from(command.clone())),
+            Self::Schedule(command) => {
+                Envelope::required(KIND_SCHEDULE, 1, &ScheduleCommandV1::from(command.clone()))
+            }
             Self::Resume => Envelope::required(KIND_RESUME, 1, &()),
             Self::FinishUpgrade(formats) => Envelope::required(KIND_FINISH_UPGRADE, 1, &formats.number()),
         }
@@ -408,6 +414,8 @@ impl codec::Command for Command {
                     formats.ok_or(CodecError::Unknown { kind: envelope.kind, version: envelope.version })?,
                 )
             }
+            KIND_SAGA => Self::Saga(decode_body::<SagaCommandV1>(body)?.into()),
+            KIND_SCHEDULE => Self::Schedule(decode_body::<ScheduleCommandV1>(body)?.into()),
             KIND_RESUME => {
                 decode_body::<()>(body)?;
                 Self::Resume
@@ -442,6 +450,8 @@ impl codec::Command for Command {
             Self::Breaker(command) => breaker_command::size_hint(command),
             Self::Transaction(command) => transaction_command::size_hint(command),
             Self::Job(command) => job::size_hint(command),
+            Self::Saga(command) => saga::size_hint(command),
+            Self::Schedule(command) => schedule::size_hint(command),
             Self::Topic(command) => 64 + topic::encode(command).body.len(),
             Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),

@@ -9,13 +9,15 @@ use uuid::Uuid;
 use super::breaker::RefusedV1;
 use super::job::JobV1;
 use super::record::RecordV1;
+use super::saga::{SagaRefusedV1, SagaV1};
+use super::schedule::{ScheduleRefusedV1, ScheduleV1};
 use super::service::{ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7};
 use super::shared::{DeliveryModeV1, HealthCheckV2};
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
 use super::{KIND_REPLY, KIND_REPLY_TRANSACTION};
 use crate::codec::{self, CodecError, Envelope, decode_body};
 use crate::control::{Refusal, Reply};
-use crate::id::{NodeId, RequestId};
+use crate::id::{MessageId, NodeId, RequestId};
 use crate::registry::Service;
 
 #[derive(Serialize, Deserialize)]
@@ -39,6 +41,8 @@ pub(super) enum RefusalV1 {
     NoSubscription,
     TooManySubscribers,
     SecretMismatch,
+    Saga(SagaRefusedV1),
+    Schedule(ScheduleRefusedV1),
 }
 
 impl From<&Refusal> for RefusalV1 {
@@ -65,6 +69,8 @@ impl From<&Refusal> for RefusalV1 {
             Refusal::NoSubscription => Self::NoSubscription,
             Refusal::TooManySubscribers => Self::TooManySubscribers,
             Refusal::SecretMismatch => Self::SecretMismatch,
+            Refusal::Saga(refused) => Self::Saga((*refused).into()),
+            Refusal::Schedule(refused) => Self::Schedule((*refused).into()),
         }
     }
 }
@@ -91,6 +97,8 @@ impl From<RefusalV1> for Refusal {
             RefusalV1::NoSubscription => Self::NoSubscription,
             RefusalV1::TooManySubscribers => Self::TooManySubscribers,
             RefusalV1::SecretMismatch => Self::SecretMismatch,
+            RefusalV1::Saga(refused) => Self::Saga(refused.into()),
+            RefusalV1::Schedule(refused) => Self::Schedule(refused.into()),
         }
     }
 }
@@ -113,6 +121,9 @@ enum ReplyV1 {
     Job(Box<JobV1>),
     ServiceWithMode { service: Box<ServiceV6>, created: bool, secret: Option<Arc<str>> },
     LabelledService { service: Box<ServiceV7>, created: bool, secret: Option<Arc<str>> },
+    Saga(Box<SagaV1>),
+    Schedule { schedule: Box<ScheduleV1>, created: bool },
+    Fired(MessageId),
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
@@ -152,6 +163,11 @@ impl From<&Reply> for ReplyV1 {
                 Self::Transaction(Box::new(TransactionV1::from(&**transaction)))
             }
             Reply::Job(job) => Self::Job(Box::new((**job).clone().into())),
+            Reply::Saga(saga) => Self::Saga(Box::new((**saga).clone().into())),
+            Reply::Schedule { schedule, created } => {
+                Self::Schedule { schedule: Box::new((**schedule).clone().into()), created: *created }
+            }
+            Reply::Fired(message) => Self::Fired(*message),
         }
     }
 }
@@ -189,6 +205,11 @@ impl From<ReplyV1> for Reply {
             ReplyV1::Breaker(record) => Self::Breaker(Arc::new((*record).into())),
             ReplyV1::Transaction(transaction) => Self::Transaction(Arc::new((*transaction).into())),
             ReplyV1::Job(job) => Self::Job(Arc::new((*job).into())),
+            ReplyV1::Saga(saga) => Self::Saga(Arc::new((*saga).into())),
+            ReplyV1::Schedule { schedule, created } => {
+                Self::Schedule { schedule: Arc::new((*schedule).into()), created }
+            }
+            ReplyV1::Fired(message) => Self::Fired(message),
         }
     }
 }

@@ -11,20 +11,23 @@ use super::breaker::ConfigV1;
 use super::job::{self, JobV1};
 use super::record::RecordV1;
 use super::reply::RefusalV1;
+use super::schedule::{self, FiringV1, ScheduleV1};
 use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
-    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB,
-    KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS,
-    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FIRING,
+    KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS,
+    KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SAGA,
+    KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
-use super::{service, topic};
+use super::{saga, service, topic};
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
 use crate::control::{Formats, Member, OperatorDecisions, RestoreHold, State};
-use crate::id::{InstanceId, NodeId, RequestId, ServiceName};
+use crate::id::{InstanceId, MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
 use crate::job::JobId;
+use crate::schedule::{Firing, Schedule};
 use crate::time::Timestamp;
 use crate::transaction::TransactionId;
 
@@ -121,6 +124,9 @@ enum CachedReplyV1 {
     Breaker(ServiceName),
     Transaction(TransactionId),
     Job(u64),
+    Saga(SagaId),
+    Schedule { name: ScheduleName, created: bool },
+    Fired(MessageId),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -150,6 +156,11 @@ impl From<&CachedReply> for CachedReplyV1 {
             CachedReply::Breaker(service) => Self::Breaker(service.clone()),
             CachedReply::Transaction(id) => Self::Transaction(*id),
             CachedReply::Job(id) => Self::Job(id.0),
+            CachedReply::Saga(id) => Self::Saga(*id),
+            CachedReply::Schedule { name, created } => {
+                Self::Schedule { name: name.clone(), created: *created }
+            }
+            CachedReply::Fired(message) => Self::Fired(*message),
         }
     }
 }
@@ -166,6 +177,9 @@ impl From<CachedReplyV1> for CachedReply {
             CachedReplyV1::Breaker(service) => Self::Breaker(service),
             CachedReplyV1::Transaction(id) => Self::Transaction(id),
             CachedReplyV1::Job(id) => Self::Job(JobId(id)),
+            CachedReplyV1::Saga(id) => Self::Saga(id),
+            CachedReplyV1::Schedule { name, created } => Self::Schedule { name, created },
+            CachedReplyV1::Fired(message) => Self::Fired(message),
         }
     }
 }
@@ -204,7 +218,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     for service in state.services.values() {
         service::encode(service).write(nil, &mut out);
     }
-    for part in topic::snapshot_parts(state) {
+    let sagas =
+        state.sagas.open().values().chain(state.sagas.ended().values()).map(|one| saga::snapshot_part(one));
+    for part in topic::snapshot_parts(state).chain(sagas).chain(schedule::snapshot_parts(state)) {
         part.write(nil, &mut out);
     }
     for (service, record) in &state.breakers {
@@ -313,6 +329,15 @@ fn decode_part(
         }
         (KIND_SNAPSHOT_SUBSCRIPTION, 1 | 2) => topic::decode_part(state, envelope)?,
         (KIND_SNAPSHOT_TRANSACTION, _) => state.transactions.put(read_transaction(envelope)?),
+        (KIND_SNAPSHOT_SAGA, _) => state.sagas.put(saga::decode_part(envelope)?),
+        (KIND_SNAPSHOT_SCHEDULE, 1) => {
+            let schedule = Schedule::from(decode_body::<ScheduleV1>(&envelope.body)?);
+            state.schedules.insert(schedule.name.clone(), Arc::new(schedule));
+        }
+        (KIND_SNAPSHOT_FIRING, 1) => {
+            let firing = Firing::from(decode_body::<FiringV1>(&envelope.body)?);
+            state.firings.insert(firing.message, Arc::new(firing));
+        }
         (KIND_SNAPSHOT_PAUSE, 1) => {
             state.transactions.pause = Some(decode_body::<PauseV1>(&envelope.body)?.into());
         }

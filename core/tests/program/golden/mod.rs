@@ -6,6 +6,8 @@
 mod decisions;
 mod jobs;
 mod labels;
+mod sagas;
+mod schedules;
 mod service_options;
 mod topics;
 mod transaction;
@@ -486,6 +488,7 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
     let all = all.chain(decisions::commands()).chain(topics::commands()).chain(labels::commands());
+    let all = all.chain(sagas::commands()).chain(schedules::commands());
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {
@@ -505,7 +508,11 @@ fn commands_of_every_release_are_read() {
 #[test]
 fn replies_of_every_release_are_read() {
     let all = replies().into_iter().chain(breaker_replies()).chain(transaction::replies());
-    let all = all.chain(topics::replies()).chain(labels::replies());
+    let all = all
+        .chain(topics::replies())
+        .chain(labels::replies())
+        .chain(sagas::replies())
+        .chain(schedules::replies());
     for (name, expected) in
         all.chain(service_options::replies()).chain(jobs::replies()).chain(decisions::replies())
     {
@@ -617,4 +624,22 @@ fn a_cut_snapshot_is_an_error() {
             assert!(Machine::decode(whole.slice(..end)).is_err(), "cut at {end}");
         }
     }
+}
+
+/// Checks a snapshot against the state that these commands lead to in an empty cluster of version 0.3. So it also pins what they
+/// do, and the ids that they derive.
+fn check_snapshot(name: &str, commands: impl IntoIterator<Item = Command>) -> Machine {
+    let mut machine = Machine::default();
+    for (index, command) in
+        (1..).zip([Command::FinishUpgrade(hub_core::control::Formats::V0_3)].into_iter().chain(commands))
+    {
+        machine.apply(&Entry {
+            index,
+            term: 1,
+            now: at(7),
+            commands: vec![submitted(u128::from(index), command)],
+        });
+    }
+    assert_eq!(Machine::decode(golden(name, || machine.encode())).unwrap(), machine);
+    machine
 }

@@ -217,7 +217,12 @@ fn model_reply(reply: &Reply) -> ModelReply {
             Refusal::RequestReused => "reused",
             _ => "full",
         }),
-        Reply::Breaker(_) | Reply::Transaction(_) | Reply::Job(_) => ModelReply::No("another matter"),
+        Reply::Breaker(_)
+        | Reply::Transaction(_)
+        | Reply::Job(_)
+        | Reply::Saga(_)
+        | Reply::Schedule { .. }
+        | Reply::Fired(_) => ModelReply::No("another matter"),
         Reply::Skipped => ModelReply::Skipped,
     }
 }

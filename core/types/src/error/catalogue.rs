@@ -129,6 +129,13 @@ catalogue! {
     1611 BRANCHES_OPEN 409 "Service takes part in open transactions" "You asked to remove a service that takes part in transactions that have not ended." "Wait for them to end. With `force=true` you can remove it now: its branches stay stuck until it is back or you resolve them by hand."
     1612 ROLLED_BACK 409 "Transaction was rolled back" "A participant voted no or could not be reached, the time ran out, or a caller rolled it back. This is final." "See `votes` and the detail, and begin a new one. If a participant's circuit breaker is open, repair the participant, then run `message-hub breakers reset NAME`."
     1613 COMMITTED 409 "Transaction was committed" "You asked to roll back a transaction that is already committed. This is final." "Undo its effects with a new transaction."
+
+    1701 NO_SAGA 404 "No such saga" "No saga has this id, another caller started it, or it ended more than 7 days ago." "Check the id. Use the token that started it, or one with cluster:admin."
+    1702 SAGA_CONFLICT 409 "Saga is in another state" "You can abort a saga only before its pivot, and retry or resolve it only while it is stuck." "`message-hub sagas get ID` shows its state. To give up a pivot that waits, cancel its message, and resolve the saga."
+    1703 TOO_MANY_SAGAS 429 "Too many open sagas" "10,000 sagas are open, or the sagas in memory are too large together." "Try again after `Retry-After`. `message-hub sagas list` shows the open ones."
+
+    1801 NO_SCHEDULE 404 "No such schedule" "No schedule has this name, or it is not yours to see." "Check the name. `message-hub schedules list` shows the schedules."
+    1802 TOO_MANY_SCHEDULES 409 "Too many schedules" "A cluster has at most 1,000 schedules." "Delete one. For a timer per user or order, send a message with `deliver_at`."
     2001 CONFIG 0 "Configuration is not valid" "One or more settings are unknown or wrong." "Correct each listed setting. `message-hub config default` explains all of them."
     2002 NO_KEY 0 "No key for tokens" "`serve` needs a SECRET_KEY of at least 32 bytes, or the keys of an identity provider (JWKS_FILE, JWKS_URL), and has neither." "Make a key with `openssl rand -base64 48`, and set it as SECRET_KEY or SECRET_KEY_FILE. If you use an identity provider, check that it answers."
     2003 PORT_IN_USE 0 "Port in use" "Another process listens on this address." "Stop that process, or choose another port."

@@ -16,14 +16,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::clock::HubClock;
-
 /// The group.
 pub(crate) struct FakeControl {
     machine: Mutex<(u64, Machine)>,
     pub(crate) state: watch::Sender<State>,
     pub(crate) leadership: watch::Sender<Leadership>,
-    clock: Arc<HubClock>,
+    clock: Arc<dyn Clock>,
     /// Commands that were proposed.
     pub(crate) proposals: AtomicU32,
     /// The next proposal fails.
@@ -32,13 +30,13 @@ pub(crate) struct FakeControl {
 
 impl FakeControl {
     /// Without services; `leader` leads.
-    pub(crate) fn new(leader: NodeId, clock: &Arc<HubClock>) -> Arc<Self> {
+    pub(crate) fn new(leader: NodeId, clock: &Arc<impl Clock>) -> Arc<Self> {
         let leading = Leadership { term: 1, leader: Some(leader), ready: true };
         Arc::new(Self {
             machine: Mutex::default(),
             state: watch::Sender::new(State::default()),
             leadership: watch::Sender::new(leading),
-            clock: Arc::clone(clock),
+            clock: clock.clone(),
             proposals: AtomicU32::new(0),
             fails: AtomicBool::new(false),
         })

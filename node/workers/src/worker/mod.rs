@@ -7,6 +7,9 @@ pub mod breaker_state;
 pub mod consumers;
 mod dead_letter_log;
 pub mod delivery;
+pub mod driver;
+#[cfg(test)]
+mod driver_harness;
 #[cfg(test)]
 mod embedded_store;
 #[cfg(test)]
@@ -21,6 +24,8 @@ mod loopback;
 pub mod projector;
 pub mod relay;
 pub mod rescheduler;
+pub mod sagas;
+pub mod schedules;
 pub mod sweeper;
 pub mod transaction;
 pub mod watcher;

@@ -1,4 +1,4 @@
-//! The watcher: tells callers that wait for a message when it has ended, or is a dead letter.
+//! The watcher: tells callers and sagas that wait for a message when it has ended, or is a dead letter.
 //!
 //! The store reports the ends that this node writes or applies, so an ordinary reply waits for no timer. One task finds the
 //! others by polling for all waiters together.
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::id::MessageId;
+use hub_core::message::Status;
 use hub_core::port::{Clock, Consistency, ConsumerQueue, MessageWatcher};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,13 +20,47 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 /// A message is polled again after a quarter of the time that it has been waited for, within these bounds.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Sagas are many, and may wait for days.
+const MAX_SAGA_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Most messages in one poll.
+const MAX_POLLED: usize = 1_000;
 /// Time limit for one poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a waiter waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Until {
+    /// The message has ended, or is a dead letter. This node may not have a new message yet, so a missing one has not ended.
+    Ended,
+    /// The same, or this node does not have the message.
+    EndedOrMissing,
+    /// The dead letter was replayed, discarded or deleted. It may be a dead letter again.
+    NoDeadLetter,
+}
+
+impl Until {
+    const ALL: [Self; 3] = [Self::Ended, Self::EndedOrMissing, Self::NoDeadLetter];
+
+    fn is_reached(self, status: Option<Status>) -> bool {
+        match self {
+            Self::Ended => status.is_some_and(|status| !status.is_open()),
+            Self::EndedOrMissing => status.is_none_or(|status| !status.is_open()),
+            Self::NoDeadLetter => status != Some(Status::DeadLetter),
+        }
+    }
+
+    fn poll_interval(self, waited: Duration) -> Duration {
+        let max = if self == Self::Ended { MAX_POLL_INTERVAL } else { MAX_SAGA_POLL_INTERVAL };
+        (waited / 4).clamp(MIN_POLL_INTERVAL, max)
+    }
+}
+
+type WatchKey = (MessageId, Until);
 
 /// The messages that callers wait for on this node.
 pub struct Watcher {
     clock: Arc<dyn Clock>,
-    watched: Mutex<HashMap<MessageId, WatchEntry>>,
+    watched: Mutex<HashMap<WatchKey, WatchEntry>>,
     added: Notify,
 }
 
@@ -40,17 +75,17 @@ struct WatchEntry {
 /// A caller that waits, until this is dropped.
 struct Waiter<'a> {
     watcher: &'a Watcher,
-    id: MessageId,
+    key: WatchKey,
     ended: CancellationToken,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let mut watched = self.watcher.watched.lock();
-        if let Some(entry) = watched.get_mut(&self.id).filter(|_| !self.ended.is_cancelled()) {
+        if let Some(entry) = watched.get_mut(&self.key).filter(|_| !self.ended.is_cancelled()) {
             entry.waiters -= 1;
             if entry.waiters == 0 {
-                watched.remove(&self.id);
+                watched.remove(&self.key);
             }
         }
     }
@@ -66,19 +101,27 @@ impl Watcher {
 
     /// Wakes those that wait for these messages.
     pub fn on_ended(&self, messages: &[MessageId]) {
+        self.wake(messages.iter().flat_map(|id| Until::ALL.map(|until| (*id, until))));
+    }
+
+    pub(super) async fn wait(&self, id: MessageId, until: Until) {
+        self.register((id, until)).ended.cancelled().await;
+    }
+
+    fn wake(&self, keys: impl Iterator<Item = WatchKey>) {
         let mut watched = self.watched.lock();
         if watched.is_empty() {
             return;
         }
-        for entry in messages.iter().filter_map(|id| watched.remove(id)) {
+        for entry in keys.filter_map(|key| watched.remove(&key)) {
             entry.ended.cancel();
         }
     }
 
-    fn register(&self, id: MessageId) -> Waiter<'_> {
+    fn register(&self, key: WatchKey) -> Waiter<'_> {
         let now = self.clock.instant();
         let mut watched = self.watched.lock();
-        let entry = watched.entry(id).or_insert_with(|| WatchEntry {
+        let entry = watched.entry(key).or_insert_with(|| WatchEntry {
             since: now,
             next_poll: now + MIN_POLL_INTERVAL,
             waiters: 0,
@@ -86,26 +129,31 @@ impl Watcher {
         });
         entry.waiters += 1;
         self.added.notify_one();
-        Waiter { watcher: self, id, ended: entry.ended.clone() }
+        Waiter { watcher: self, key, ended: entry.ended.clone() }
     }
 
-    /// The messages to poll now. Plans their next poll.
-    fn take_due(&self) -> Vec<MessageId> {
+    /// The messages to poll now, and the time until the next poll. Those that are nearly due come along, so that long waits share
+    /// their polls.
+    fn take_due(&self) -> (Vec<WatchKey>, Duration) {
         let now = self.clock.instant();
-        let mut watched = self.watched.lock();
-        let due = watched.iter_mut().filter(|(_, entry)| entry.next_poll <= now);
-        due.map(|(id, entry)| {
-            entry.next_poll = now + ((now - entry.since) / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-            *id
-        })
-        .collect()
+        let mut due = Vec::new();
+        let mut idle = Duration::MAX;
+        for (&(id, until), entry) in self.watched.lock().iter_mut() {
+            let interval = until.poll_interval(now - entry.since);
+            if entry.next_poll <= now + interval / 4 {
+                entry.next_poll = now + interval;
+                due.push((id, until));
+            }
+            idle = idle.min(entry.next_poll - now);
+        }
+        (due, idle)
     }
 }
 
 #[async_trait]
 impl MessageWatcher for Watcher {
     async fn ended(&self, id: MessageId) {
-        self.register(id).ended.cancelled().await;
+        self.wait(id, Until::Ended).await;
     }
 }
 
@@ -116,16 +164,15 @@ pub struct Poller {
 }
 
 impl Poller {
-    async fn poll(&self, ids: Vec<MessageId>) {
+    async fn poll(&self, keys: &[WatchKey]) {
+        let ids: Vec<MessageId> = keys.iter().map(|(id, _)| *id).collect();
         let deadline = self.watcher.clock.instant() + POLL_TIMEOUT;
         match self.queue.statuses(&ids, Consistency::Stale, deadline).await {
-            // This node may not have a new message yet, so a missing one has not ended.
             Ok(summaries) => {
-                let ended = ids
-                    .into_iter()
-                    .zip(summaries)
-                    .filter_map(|(id, summary)| (!summary?.status.is_open()).then_some(id));
-                self.watcher.on_ended(&ended.collect::<Vec<_>>());
+                let statuses = summaries.into_iter().map(|summary| Some(summary?.status));
+                let reached =
+                    keys.iter().zip(statuses).filter(|((_, until), status)| until.is_reached(*status));
+                self.watcher.wake(reached.map(|(key, _)| *key));
             }
             Err(error) => tracing::debug!(%error, "the messages that callers wait for could not be read"),
         }
@@ -136,13 +183,14 @@ impl Poller {
 impl Worker for Poller {
     async fn run(self, _: ShutdownTokens) {
         loop {
-            while self.watcher.watched.lock().is_empty() {
-                self.watcher.added.notified().await;
-            }
             tokio::time::sleep(MIN_POLL_INTERVAL).await;
-            let due = self.watcher.take_due();
-            if !due.is_empty() {
-                self.poll(due).await;
+            let (due, idle) = self.watcher.take_due();
+            for keys in due.chunks(MAX_POLLED) {
+                self.poll(keys).await;
+            }
+            tokio::select! {
+                () = tokio::time::sleep(idle.saturating_sub(MIN_POLL_INTERVAL)) => {}
+                () = self.watcher.added.notified() => {}
             }
         }
     }

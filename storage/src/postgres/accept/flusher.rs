@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hub_core::delivery::{Claim, DeadReason};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
-use hub_core::port::{AcceptMode, Claimed, StoreError};
+use hub_core::port::{AcceptMode, BacklogLimits, Claimed, StoreError};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
@@ -86,7 +86,10 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
     let mut loads = inner.loads.read(&inner.work, &near, limits, now, deadline).await?;
     let mut full = Vec::new();
     for (at, row) in batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none()) {
-        let limits = limits.for_sender(inner.fair_queues.is_light_sender(&row.message));
+        let limits = match row.mode {
+            AcceptMode::Always => BacklogLimits::NONE,
+            _ => limits.for_sender(inner.fair_queues.is_light_sender(&row.message)),
+        };
         if let Some(load) = loads.get_mut(&row.message.target)
             && let Some(bound) = load.try_admit(&limits, &row.message)
         {

@@ -67,6 +67,7 @@ pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
         claim: None,
         retry_count: 0,
         max_retries: message.max_retries,
+        has_unanswered_attempt: false,
         has_ordering_key: message.ordering_key.is_some(),
         extras: message.extras.clone(),
     }
@@ -180,10 +181,15 @@ impl WorkingSet {
     pub(in crate::sqlite) fn overlay_summary(&self, id: MessageId, summary: &mut Summary) {
         let Some(cached) = self.messages.get(&id).filter(|cached| cached.dirty) else { return };
         let delivery = cached.delivery.as_ref();
-        let open = delivery.map(|delivery| (delivery.status, delivery.attempt, delivery.retry_count));
-        let ended = cached.update.as_ref().map(|update| (update.status, update.attempt, update.retry_count));
+        let open = delivery.map(|delivery| {
+            (delivery.status, delivery.attempt, delivery.retry_count, delivery.may_have_arrived)
+        });
+        let ended = cached
+            .update
+            .as_ref()
+            .map(|update| (update.status, update.attempt, update.retry_count, update.may_have_arrived));
         if let Some(state) = open.or(ended) {
-            (summary.status, summary.attempt, summary.retry_count) = state;
+            (summary.status, summary.attempt, summary.retry_count, summary.has_unanswered_attempt) = state;
         }
         let lease = delivery.and_then(|delivery| delivery.lease);
         summary.claim = lease.map(|lease| ClaimSummary { owner: lease.owner, claimed_at: lease.claimed_at });

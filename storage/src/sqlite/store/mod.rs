@@ -343,6 +343,7 @@ fn insert_commands(
     let mut commands = Vec::new();
     let mut items: Vec<Item> = Vec::new();
     let mut bytes = 0;
+    let limits = if mode == AcceptMode::Always { BacklogLimits::NONE } else { limits };
     let dead_letter_if_full = mode == AcceptMode::DeadLetterIfFull;
     let close = |items: Vec<Item>| {
         (items.len(), Command::Insert(Insert { dead_letter_if_full, ..Insert::new(items, atomic, limits) }))

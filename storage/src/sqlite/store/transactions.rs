@@ -1,16 +1,16 @@
 //! The store's interface for transactions.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::try_join_all;
-use hub_core::control::{ArchiveRow, transaction_from_bytes};
+use hub_core::control::ArchiveRow;
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Transaction, TransactionId};
+use hub_core::transaction::TransactionId;
+use uuid::Uuid;
 
 use super::{Store, read_error, unexpected_reply};
 use crate::sqlite::command::{ArchiveEntry, Command, HoldDecision, PruneArchive, Reply};
@@ -26,15 +26,19 @@ fn hold_decision((message, hold_end): (MessageId, HoldResolution)) -> HoldDecisi
     HoldDecision { message, drop_reason }
 }
 
-/// Splits the ended transactions into commands. The rows of one transaction stay together.
-fn archive_commands(ended: &[Arc<Transaction>]) -> Vec<Command> {
+/// Splits the rows into commands. Those of one group stay together.
+fn archive_commands(groups: Vec<Vec<ArchiveRow>>) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut part = Vec::new();
     let mut bytes = 0;
-    for transaction in ended {
-        let rows = ArchiveRow::for_transaction(transaction).into_iter();
+    for rows in groups {
         let rows: Vec<ArchiveEntry> = rows
-            .map(|row| ArchiveEntry { id: row.id, ended_at: row.ended_at, record: row.record.into() })
+            .into_iter()
+            .map(|row| ArchiveEntry {
+                id: TransactionId(row.id),
+                ended_at: row.ended_at,
+                record: row.record.into(),
+            })
             .collect();
         let size: usize = rows.iter().map(ArchiveEntry::size).sum();
         if !part.is_empty() && bytes + size > MAX_COMMAND_BYTES {
@@ -76,23 +80,17 @@ impl TransactionStore for Store {
         Ok(self.inner.ports.reader.held(before, after, limit).await?)
     }
 
-    async fn archive(&self, ended: Vec<Arc<Transaction>>, deadline: Instant) -> Result<(), StoreError> {
+    async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, deadline: Instant) -> Result<(), StoreError> {
         let write = async |command| match self.inner.propose(command, deadline).await? {
             Reply::Archived => Ok(()),
             other => Err(unexpected_reply(&other)),
         };
-        try_join_all(archive_commands(&ended).into_iter().map(write)).await.map(drop)
+        try_join_all(archive_commands(groups).into_iter().map(write)).await.map(drop)
     }
 
-    async fn archived(
-        &self,
-        id: TransactionId,
-        deadline: Instant,
-    ) -> Result<Option<Transaction>, StoreError> {
+    async fn read_archive(&self, id: Uuid, deadline: Instant) -> Result<Option<Vec<u8>>, StoreError> {
         self.inner.ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
-        let Some(record) = self.inner.ports.reader.archived(id).await? else { return Ok(None) };
-        let read = transaction_from_bytes(&record);
-        read.map(Some).map_err(|error| StoreError::Corrupt(format!("archived transaction {id}: {error}")))
+        Ok(self.inner.ports.reader.archived(TransactionId(id)).await?)
     }
 
     async fn prune_archive(
@@ -118,7 +116,7 @@ mod tests {
     fn a_command_holds_both_rows_of_a_transaction() {
         let all: Vec<_> =
             (1..101).map(|number| ended_transaction(number, Timestamp::EPOCH, 1_000).unwrap()).collect();
-        let commands = archive_commands(&all);
+        let commands = archive_commands(all.iter().map(|one| ArchiveRow::for_transaction(one)).collect());
         assert!(commands.len() > 1);
         for command in commands {
             let Command::Archive(rows) = command else { panic!("{command:?}") };

@@ -114,10 +114,7 @@ impl PageRunner<'_> {
             return Ok(ItemOutcome::Skipped);
         };
         let now = ports.clock.now();
-        let max_age = ports.state.borrow().services.get(&old.message.target).and_then(|target| {
-            let seconds = target.delivery.max_age_s?;
-            Some(Duration::from_secs(seconds.into()))
-        });
+        let max_age = ports.state.borrow().max_age(&old.message.target);
         let max_age = max_age.unwrap_or_else(|| *ports.max_age.get());
         let new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
             Ok(new) => new,

@@ -1,20 +1,22 @@
-//! Reports the progress of transactions to waiting clients. One task looks for changes in each new state; a client sleeps
-//! until its own transaction has changed.
+//! Reports the progress of transactions and sagas to waiting clients. One task looks for changes in each new state; a client
+//! sleeps until its own transaction or saga has changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
+use hub_core::id::SagaId;
 use hub_core::port::{TransactionNotifier, WaitUntil};
-use hub_core::transaction::{Transaction, TransactionId};
+use hub_core::transaction::Transaction;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use uuid::Uuid;
 
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::Registry;
 
-type Waiters = HashMap<TransactionId, Arc<Notify>>;
+type Waiters = HashMap<Uuid, Arc<Notify>>;
 
 /// Where clients wait. Cheap to clone.
 #[derive(Clone)]
@@ -26,7 +28,7 @@ pub struct LocalNotifier {
 /// A waiting client. The entry is removed with the last client that waits for the same transaction.
 struct Waiter<'a> {
     notifier: &'a LocalNotifier,
-    id: TransactionId,
+    id: Uuid,
     notify: Arc<Notify>,
 }
 
@@ -37,7 +39,7 @@ impl LocalNotifier {
         Self { state, waiters: Arc::default() }
     }
 
-    fn subscribe(&self, id: TransactionId) -> Waiter<'_> {
+    fn subscribe(&self, id: Uuid) -> Waiter<'_> {
         let notify = Arc::clone(self.waiters.lock().entry(id).or_default());
         Waiter { notifier: self, id, notify }
     }
@@ -55,11 +57,14 @@ impl Worker for LocalNotifier {
     /// Wakes waiting clients until the state channel closes.
     async fn run(self, _: ShutdownTokens) {
         let mut state = self.state.clone();
-        let mut seen = state.borrow_and_update().transactions.clone();
+        let mut seen = state.borrow_and_update().clone();
         while state.changed().await.is_ok() {
-            let now = state.borrow_and_update().transactions.clone();
+            let now = state.borrow_and_update().clone();
             let waiters = self.waiters.lock();
-            for (id, _) in now.changes_since(&seen) {
+            let transactions = now.transactions.changes_since(&seen.transactions).map(|(id, _)| id.0);
+            let sagas =
+                now.sagas.changed_since(&seen.sagas).filter(|saga| !saga.is_active()).map(|saga| saga.id.0);
+            for id in transactions.chain(sagas) {
                 if let Some(notify) = waiters.get(&id) {
                     notify.notify_waiters();
                 }
@@ -91,7 +96,7 @@ impl TransactionNotifier for LocalNotifier {
         if until.is_reached(&last_seen) {
             return last_seen;
         }
-        let waiter = self.subscribe(last_seen.id);
+        let waiter = self.subscribe(last_seen.id.0);
         let mut newest = last_seen;
         loop {
             let mut notified = std::pin::pin!(waiter.notify.notified());
@@ -105,6 +110,21 @@ impl TransactionNotifier for LocalNotifier {
                 () = notified => {}
                 () = tokio::time::sleep_until(deadline.into()) => return newest,
             }
+        }
+    }
+
+    async fn wait_for_saga(&self, id: SagaId, revision: u64) {
+        let waiter = self.subscribe(id.0);
+        if self.state.clone().wait_for(|state| state.revision >= revision).await.is_err() {
+            // The node ends.
+            return;
+        }
+        loop {
+            let notified = waiter.notify.notified();
+            if self.state.borrow().sagas.get(id).is_none_or(|saga| !saga.is_active()) {
+                return;
+            }
+            notified.await;
         }
     }
 }

@@ -1,26 +1,26 @@
 //! Held messages and the archive, in memory.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{ArchiveRow, transaction_from_bytes};
+use hub_core::control::ArchiveRow;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, Status};
 use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
-use hub_core::transaction::{Transaction, TransactionId};
+use hub_core::transaction::TransactionId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use uuid::Uuid;
 
 #[derive(Default)]
 pub(crate) struct Store {
     /// How often the store was asked to forget old transactions.
     pub(crate) forgotten: AtomicU32,
     held: Mutex<BTreeMap<MessageId, (HeldMessage, Option<HoldResolution>)>>,
-    archive: Mutex<BTreeMap<TransactionId, Transaction>>,
+    archive: Mutex<BTreeMap<Uuid, Vec<u8>>>,
     changed: Notify,
 }
 
@@ -63,7 +63,7 @@ impl Store {
     }
 
     pub(super) fn is_archived(&self, id: TransactionId) -> bool {
-        self.archive.lock().contains_key(&id)
+        self.archive.lock().contains_key(&id.0)
     }
 }
 
@@ -104,15 +104,13 @@ impl TransactionStore for Store {
         Ok(due.take(limit as usize).collect())
     }
 
-    async fn archive(&self, ended: Vec<Arc<Transaction>>, _: Instant) -> Result<(), StoreError> {
-        let rows = ended.iter().flat_map(|transaction| ArchiveRow::for_transaction(transaction));
-        let rows = rows.map(|row| (row.id, transaction_from_bytes(&row.record).unwrap()));
-        self.archive.lock().extend(rows);
+    async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, _: Instant) -> Result<(), StoreError> {
+        self.archive.lock().extend(groups.into_iter().flatten().map(|row| (row.id, row.record)));
         self.changed.notify_waiters();
         Ok(())
     }
 
-    async fn archived(&self, id: TransactionId, _: Instant) -> Result<Option<Transaction>, StoreError> {
+    async fn read_archive(&self, id: Uuid, _: Instant) -> Result<Option<Vec<u8>>, StoreError> {
         Ok(self.archive.lock().get(&id).cloned())
     }
 

@@ -1,0 +1,119 @@
+//! Finds a saga, in the control state or in the archive, and waits for it.
+//!
+//! The control state forgets no saga before the archive has it. So the archive is read after the state that lacks it.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use hub_core::access::Scope;
+use hub_core::control::Reply;
+use hub_core::id::SagaId;
+use hub_core::port::Consistency;
+use hub_core::saga::{Refused, Saga};
+
+use super::view::SagaView;
+use crate::extract::{Caller, bad_path};
+use crate::hub::Hub;
+use crate::long_poll::LongPoll;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+use crate::v1::control::{ChangeResult, set_revision_headers, unexpected_reply};
+
+/// A saga, and the state that it was read from.
+pub(super) struct FoundSaga {
+    pub(super) saga: Arc<Saga>,
+    revision: u64,
+    consistency: Consistency,
+}
+
+impl FoundSaga {
+    /// The saga with the id in a path. For those who may not see it, it does not exist.
+    pub(super) async fn by_id(
+        hub: &Hub,
+        caller: &Caller,
+        id: &str,
+        consistency: Consistency,
+    ) -> Result<Self, Problem> {
+        let id: SagaId = id.parse().map_err(|_| bad_path("a saga's id is a UUID"))?;
+        let deadline = hub.deadline();
+        let state = hub.read_control(consistency == Consistency::Linearizable, deadline).await?;
+        let saga = match state.sagas.get(id) {
+            Some(saga) => Some(Arc::clone(saga)),
+            None => hub
+                .store_call(deadline, hub.transactions.archived_saga(id, deadline))
+                .await
+                .map_err(read_problem)?
+                .map(Arc::new),
+        };
+        let saga = saga.filter(|saga| is_visible(caller, saga)).ok_or(Refused::Missing)?;
+        Ok(Self { saga, revision: state.revision, consistency })
+    }
+
+    /// The saga that `owner` started with this idempotency key, if any.
+    pub(super) async fn by_key(
+        hub: &Hub,
+        owner: &str,
+        key: &str,
+        deadline: Instant,
+    ) -> Result<Option<Self>, Problem> {
+        let state = hub.read_control(true, deadline).await?;
+        let saga = match state.sagas.get_by_key(owner, key) {
+            Some(saga) => Some(Arc::clone(saga)),
+            None => hub
+                .store_call(deadline, hub.transactions.archived_saga_by_key(owner, key, deadline))
+                .await
+                .map_err(read_problem)?
+                .map(Arc::new),
+        };
+        Ok(saga.map(|saga| Self { saga, revision: state.revision, consistency: Consistency::Linearizable }))
+    }
+
+    pub(super) fn from_change(changed: ChangeResult) -> Result<Self, Problem> {
+        match changed.reply {
+            Reply::Saga(saga) => {
+                Ok(Self { saga, revision: changed.index, consistency: Consistency::Linearizable })
+            }
+            other => Err(unexpected_reply(&other, "a saga")),
+        }
+    }
+
+    /// Waits until the saga has ended or is stuck, or the wait is over. Then it has the newest state that this node knows.
+    pub(super) async fn wait(&mut self, hub: &Hub, long_poll: &LongPoll<'_>) {
+        if !self.saga.is_active() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = long_poll.over() => {}
+            () = hub.transaction_notifier.wait_for_saga(self.saga.id, self.revision) => {}
+        }
+        let state = hub.view.current();
+        if let Some(saga) = state.sagas.get(self.saga.id).filter(|_| state.revision > self.revision) {
+            (self.saga, self.revision) = (Arc::clone(saga), state.revision);
+        }
+    }
+
+    pub(super) fn respond(
+        &self,
+        hub: &Hub,
+        caller: &Caller,
+        status: StatusCode,
+    ) -> Result<Response, Problem> {
+        let shows_contents = owns(caller, &self.saga) || caller.0.has_scope(Scope::MessagesAdmin);
+        let view = SagaView::new(&self.saga, shows_contents, &hub.view.current(), hub.clock.now())?;
+        let mut response = (status, Json(view)).into_response();
+        set_revision_headers(hub, response.headers_mut(), self.revision, self.consistency);
+        Ok(response)
+    }
+}
+
+pub(super) fn owns(caller: &Caller, saga: &Saga) -> bool {
+    *saga.definition.owner == *caller.0.subject
+}
+
+pub(super) fn is_visible(caller: &Caller, saga: &Saga) -> bool {
+    owns(caller, saga) || caller.0.has_scope(Scope::ClusterAdmin)
+}

@@ -1,0 +1,25 @@
+//! Sagas: starting them, reading them, and moving on those that are stuck.
+
+mod input;
+mod lookup;
+mod operate;
+mod read;
+mod start;
+mod view;
+
+use std::sync::Arc;
+
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) use self::view::explain_stuck;
+use crate::hub::Hub;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new()
+        .routes(routes!(start::start, read::list))
+        .routes(routes!(read::get))
+        .routes(routes!(operate::abort))
+        .routes(routes!(operate::retry))
+        .routes(routes!(operate::resolve))
+}

@@ -1,0 +1,195 @@
+//! Aborting a saga, and moving on one that is stuck.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use hub_core::access::Scope;
+use hub_core::control::{Command, SagaCommand};
+use hub_core::error::code;
+use hub_core::id::MessageId;
+use hub_core::message::Status;
+use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome};
+use hub_core::saga::{Refused, Resolution, Saga, StuckReason};
+
+use super::input::SagaResolveInput;
+use super::lookup::{FoundSaga, owns};
+use super::view::SagaView;
+use crate::extract::{Params, read_body, reject_preconditions};
+use crate::hub::Hub;
+use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::problem::Problem;
+use crate::v1::control::ChangeRequest;
+use crate::v1::transaction_lookup::SCOPES;
+
+const MAX_BODY_BYTES: usize = 4 << 10;
+/// No saga is stuck at this message. A command with it is refused, unless it repeats a request that has succeeded.
+const NO_MESSAGE: MessageId = MessageId(uuid::Uuid::nil());
+
+/// Abort a saga
+///
+/// The saga cancels its current action, and compensates. If that action is the last one and succeeds first, the saga completes.
+/// Refused once the saga has reached its pivot. A repeat changes nothing. After a restore, it needs `cluster:admin`.
+#[utoipa::path(
+    post,
+    path = "/api/v1/sagas/{id}/abort",
+    operation_id = "abortSaga",
+    tag = "sagas",
+    params(("id" = String, Path, description = "The saga's id.", format = "uuid"), ReasonHeader, IdempotencyKeyHeader),
+    responses((status = 200, description = "The saga as it is now.", body = SagaView)),
+)]
+pub(super) async fn abort(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(id): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    change.caller.require_any(&SCOPES)?;
+    change.require_path_only(&hub, params, body).await?;
+    let found = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?;
+    let saga = &found.saga;
+    Saga::clone(saga).abort(hub.clock.now())?;
+    if saga.ended_at().is_some() {
+        return found.respond(&hub, &change.caller, StatusCode::OK);
+    }
+    if saga.was_restored {
+        change.caller.require(Scope::ClusterAdmin)?;
+    }
+    let work = async {
+        if saga.stuck_reason() == Some(StuckReason::Restored) {
+            withdraw(&hub, saga.current.message).await?;
+        }
+        propose(&hub, &change, saga, SagaCommand::Abort { id: saga.id }).await
+    };
+    if owns(&change.caller, saga) && !saga.was_restored {
+        work.await
+    } else {
+        change.audited(&hub, "saga.abort", saga.id, work).await
+    }
+}
+
+/// Retry a stuck saga
+///
+/// Discards its dead letter, and sends the same action or compensation as a new message. After a restore, a saga that has not
+/// reached its pivot repeats all its actions, without a timeout.
+#[utoipa::path(
+    post,
+    path = "/api/v1/sagas/{id}/retry",
+    operation_id = "retrySaga",
+    tag = "sagas",
+    params(("id" = String, Path, description = "The saga's id.", format = "uuid"), ReasonHeader, IdempotencyKeyHeader),
+    responses((status = 200, description = "The saga as it is now.", body = SagaView)),
+)]
+pub(super) async fn retry(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(id): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    change.caller.require(Scope::ClusterAdmin)?;
+    change.require_path_only(&hub, params, body).await?;
+    let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
+    let work = async {
+        let stuck = stuck_message(&saga);
+        if let Some(message) = stuck {
+            withdraw(&hub, message).await?;
+        }
+        let message = stuck.unwrap_or(NO_MESSAGE);
+        propose(&hub, &change, &saga, SagaCommand::Retry { id: saga.id, message }).await
+    };
+    change.audited(&hub, "saga.retry", saga.id, work).await
+}
+
+/// Resolve a stuck saga by hand
+///
+/// Discards its dead letter. With `done`, the saga goes on as if the message had been delivered. With `failed`, it compensates the
+/// steps before its pivot.
+#[utoipa::path(
+    post,
+    path = "/api/v1/sagas/{id}/resolve",
+    operation_id = "resolveSaga",
+    tag = "sagas",
+    params(("id" = String, Path, description = "The saga's id.", format = "uuid"), IdempotencyKeyHeader),
+    request_body = SagaResolveInput,
+    responses((status = 200, description = "The saga as it is now.", body = SagaView)),
+)]
+pub(super) async fn resolve(
+    State(hub): State<Arc<Hub>>,
+    mut change: ChangeRequest,
+    Path(id): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Response, Problem> {
+    change.caller.require(Scope::ClusterAdmin)?;
+    params.finish()?;
+    reject_preconditions(&change.headers)?;
+    let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
+    let SagaResolveInput { is_done, note, step } = SagaResolveInput::parse(&body.bytes)?;
+    change.reason = Some(Arc::clone(&note));
+    let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
+    let work = async {
+        let is_meant = step.is_none_or(|name| saga.step().is_some_and(|current| current.name == name));
+        let stuck = stuck_message(&saga).filter(|_| is_meant);
+        // A command that will be refused leaves the dead letter alone.
+        if let Some(message) = stuck.filter(|_| is_done || saga.is_at_pivot()) {
+            let status = withdraw(&hub, message).await?;
+            if !is_done && status == Some(Status::Delivered) {
+                return Err(Problem::new(
+                    code::SAGA_CONFLICT,
+                    "the pivot has not failed: its message was delivered",
+                )
+                .message_id(message));
+            }
+        }
+        let message = stuck.unwrap_or(NO_MESSAGE);
+        let resolution = Resolution { is_done, by: change.actor(), note };
+        propose(&hub, &change, &saga, SagaCommand::Resolve { id: saga.id, message, resolution }).await
+    };
+    change.audited(&hub, "saga.resolve", saga.id, work).await
+}
+
+fn stuck_message(saga: &Saga) -> Option<MessageId> {
+    saga.stuck_reason().map(|_| saga.current.message)
+}
+
+/// Ends the message of a stuck saga, so that nobody can deliver it after the saga has gone on. Returns its final state; `None` if
+/// it was deleted. If this node dies afterwards, the saga just stays stuck.
+async fn withdraw(hub: &Hub, id: MessageId) -> Result<Option<Status>, Problem> {
+    let deadline = hub.deadline();
+    match hub.store_call(deadline, hub.store.discard(id, deadline)).await? {
+        DeadLetterOutcome::Done(status) | DeadLetterOutcome::Conflict(status) if status.is_final() => {
+            return Ok(Some(status));
+        }
+        DeadLetterOutcome::NotFound => return Ok(None),
+        _ => {}
+    }
+    match hub.store_call(deadline, hub.store.cancel(id, deadline)).await? {
+        CancelOutcome::Cancelled { .. } => Ok(Some(Status::Cancelled)),
+        CancelOutcome::NotFound => Ok(None),
+        CancelOutcome::Conflict(status) if status.is_final() => Ok(Some(status)),
+        CancelOutcome::Conflict(status) => {
+            let detail = "the saga's message is being delivered: try again when that attempt has ended";
+            Err(Problem::new(code::SAGA_CONFLICT, detail).message_id(id).message_status(status.as_str()))
+        }
+    }
+}
+
+async fn propose(
+    hub: &Hub,
+    change: &ChangeRequest,
+    saga: &Saga,
+    command: SagaCommand,
+) -> Result<Response, Problem> {
+    change.set_resource(saga.id);
+    match change.propose(hub, Command::Saga(command), hub.deadline()).await {
+        // Only the archive has it.
+        Err(problem) if problem.code() == code::NO_SAGA => {
+            Err(Refused::NotStuck { status: saga.status() }.into())
+        }
+        changed => FoundSaga::from_change(changed?)?.respond(hub, &change.caller, StatusCode::OK),
+    }
+}

@@ -1,0 +1,121 @@
+//! `POST /sagas`.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::LOCATION;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::Response;
+use hub_core::access::Scope;
+use hub_core::control::{Command, Formats, SagaCommand};
+use hub_core::id::SagaId;
+use hub_core::message::Priority;
+use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
+
+use super::input::SagaInput;
+use super::lookup::FoundSaga;
+use super::view::SagaView;
+use crate::extract::{
+    Caller, HalfClose, Params, Trace, fingerprint, idempotency_key, read_body, reject_preconditions,
+};
+use crate::hub::Hub;
+use crate::load::ShedClass;
+use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
+use crate::problem::Problem;
+use crate::v1::PREFIX;
+use crate::v1::admission::{Admission, check_rate_limits, mark_replayed};
+use crate::v1::control::submit;
+use crate::v1::transaction_lookup::SCOPES;
+
+/// Start a saga
+///
+/// The hub sends the actions one after the other. If one fails before the pivot, it sends the compensations in reverse order. The
+/// token also needs `messages:send` or `messages:admin`, and each action counts under the rate limits. With an `Idempotency-Key`,
+/// the request can be repeated safely: the same key and body refer to the same saga, for at least 7 days after its end.
+#[utoipa::path(
+    post,
+    path = "/api/v1/sagas",
+    operation_id = "startSaga",
+    tag = "sagas",
+    params(
+        ("wait" = Option<u32>, Query, description = "Seconds to wait until the saga has ended, or is stuck.", minimum = 0, maximum = 60),
+        ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
+    ),
+    request_body = SagaInput,
+    responses(
+        (status = 202, description = "The saga is on stable storage, and has not ended.", body = SagaView, headers(
+            ("Location" = String, description = "Path of the saga."),
+            ("Idempotent-Replayed" = Option<String>, description = "`true` when an earlier request with the same key had started it."),
+        )),
+        (status = 200, description = "It has ended: `completed` or `compensated`.", body = SagaView, headers(
+            ("Location" = String, description = "Path of the saga."),
+            ("Idempotent-Replayed" = Option<String>, description = "As with 202."),
+        )),
+    ),
+)]
+pub(super) async fn start(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Extension(trace): Extension<Trace>,
+    half_close: HalfClose,
+    mut params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    caller.require_any(&SCOPES)?;
+    caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
+    let wait = params.number("wait", 0, MAX_WAIT_SECONDS).unwrap_or(0);
+    params.finish()?;
+    reject_preconditions(&headers)?;
+    let key = idempotency_key(&headers)?;
+    let body = read_body(&hub, &headers, body, MAX_DEFINITION_BYTES, false).await?;
+    let input = SagaInput::parse(&body.bytes)?;
+    let key = key.map(|key| (Arc::from(key), fingerprint(&body.bytes)));
+    hub.require_formats_for_call(Formats::V0_3).await?;
+    hub.shed(ShedClass::of(Priority::default()))?;
+    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+
+    // Look for a repeat first: a service may have left the registry since the first request. The state machine recognises a key
+    // that another request uses from now on, but perhaps only for a minute.
+    let deadline = hub.deadline().min(hub.clock.instant() + RETENTION / 2);
+    if let Some((name, _)) = &key
+        && let Some(first) = FoundSaga::by_key(&hub, &caller.0.subject, name, deadline).await?
+    {
+        if first.saga.definition.key != key {
+            return Err(Refused::KeyReused.into());
+        }
+        drop(body);
+        return respond(&hub, &caller, first, true, long_poll).await;
+    }
+
+    let definition = Arc::new(input.admit(&Admission::immediate(&hub, &caller, &trace), key).await?);
+    drop(body);
+    let targets: Vec<_> = definition.steps.iter().map(|step| &step.action.target).collect();
+    let rate_limits = check_rate_limits(&hub, &caller, targets.into_iter(), true).await?;
+    let id = SagaId(hub.ids.message_id(hub.clock.now()).0);
+    let command = Command::Saga(SagaCommand::Start { id, definition });
+    let found = FoundSaga::from_change(submit(&hub, hub.ids.request_id(), command, deadline).await??)?;
+    let is_repeat = found.saga.id != id;
+    rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)
+}
+
+async fn respond(
+    hub: &Hub,
+    caller: &Caller,
+    mut found: FoundSaga,
+    is_repeat: bool,
+    long_poll: LongPoll<'_>,
+) -> Result<Response, Problem> {
+    found.wait(hub, &long_poll).await;
+    let status = if found.saga.ended_at().is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
+    let mut response = found.respond(hub, caller, status)?;
+    if let Ok(location) = HeaderValue::from_str(&format!("{PREFIX}/sagas/{}", found.saga.id)) {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    if is_repeat {
+        mark_replayed(&mut response);
+    }
+    Ok(long_poll.finish(response))
+}

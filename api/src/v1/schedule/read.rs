@@ -1,0 +1,96 @@
+//! Reading schedules.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use hub_core::access::Scope;
+use hub_core::id::ScheduleName;
+use hub_core::schedule::{Refused, Schedule};
+
+use super::schedule_name;
+use super::view::{SchedulePage, ScheduleView, views};
+use crate::extract::{Caller, Params};
+use crate::hub::Hub;
+use crate::parameters::ConsistencyParam;
+use crate::problem::Problem;
+use crate::v1::control::read;
+use crate::v1::page::Pager;
+
+const READERS: [Scope; 5] = [
+    Scope::MessagesRead,
+    Scope::MessagesSend,
+    Scope::MessagesTrack,
+    Scope::MessagesAdmin,
+    Scope::ClusterAdmin,
+];
+
+/// List schedules
+///
+/// Those whose sender is the caller; all with `messages:track`, `messages:admin` or `cluster:admin`.
+#[utoipa::path(
+    get,
+    path = "/api/v1/schedules",
+    operation_id = "listSchedules",
+    tag = "schedules",
+    params(
+        ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
+        ConsistencyParam,
+    ),
+    responses((status = 200, description = "A page, sorted by name.", body = SchedulePage)),
+)]
+pub(super) async fn list(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    mut params: Params,
+) -> Result<Response, Problem> {
+    caller.require_any(&READERS)?;
+    let consistency = params.consistency();
+    let pager = Pager::<ScheduleName>::from_params(&mut params);
+    params.finish()?;
+    let control_read = read(&hub, consistency).await?;
+    let all = control_read.state.schedules.range(pager.range());
+    let (schedules, next_cursor) = pager.take(
+        all.filter_map(|(name, schedule)| is_visible(&caller, schedule).then_some((name, &**schedule))),
+    );
+    let items = views(&hub, &caller, &schedules).await?;
+    Ok(control_read.respond(&hub, Json(SchedulePage { items, next_cursor })))
+}
+
+/// Show a schedule
+#[utoipa::path(
+    get,
+    path = "/api/v1/schedules/{name}",
+    operation_id = "getSchedule",
+    tag = "schedules",
+    params(("name" = String, Path, description = "The schedule's name."), ConsistencyParam),
+    responses((status = 200, description = "The schedule, with its next runs and its last one.", body = ScheduleView)),
+)]
+pub(super) async fn get(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    mut params: Params,
+) -> Result<Response, Problem> {
+    caller.require_any(&READERS)?;
+    let name = schedule_name(&name)?;
+    let consistency = params.consistency();
+    params.finish()?;
+    let control_read = read(&hub, consistency).await?;
+    let schedule = control_read
+        .state
+        .schedules
+        .get(&name)
+        .filter(|schedule| is_visible(&caller, schedule))
+        .ok_or(Refused::Missing)?;
+    let view = views(&hub, &caller, &[schedule]).await?.pop();
+    Ok(control_read.respond(&hub, Json(view)))
+}
+
+fn is_visible(caller: &Caller, schedule: &Schedule) -> bool {
+    caller.can_see_all()
+        || caller.0.has_scope(Scope::ClusterAdmin)
+        || caller.0.is_service(&schedule.definition.message.sender)
+}

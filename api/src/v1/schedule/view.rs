@@ -1,0 +1,214 @@
+//! Schedules as the API shows them.
+
+use hub_core::access::Scope;
+use hub_core::id::MessageId;
+use hub_core::message::{Priority, Status};
+use hub_core::port::Consistency;
+use hub_core::schedule::{Definition, Schedule, Timing};
+use hub_core::time::Timestamp;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use crate::extract::Caller;
+use crate::hub::Hub;
+use crate::json;
+use crate::problem::Problem;
+
+const NEXT_RUNS: usize = 5;
+
+/// A schedule. Its times have the offset of its time zone.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ScheduleView<'a> {
+    /// Its name.
+    name: &'a str,
+    /// Its cron expression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cron: Option<&'a str>,
+    /// The time zone of `cron`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_zone: Option<&'a str>,
+    /// Its interval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every_seconds: Option<u32>,
+    /// What it sends.
+    message: ScheduleMessage<'a>,
+    /// True if the token may not see what the message says: `content` is null, and `metadata` is left out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    contents_hidden: bool,
+    /// Whether a run is sent while the last message is open.
+    overlap: &'static str,
+    /// What happens to runs that are more than 60 seconds late.
+    catch_up: &'static str,
+    /// Whether it fires by itself.
+    enabled: bool,
+    /// Names the manifest that manages it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    label: Option<&'a str>,
+    /// The times of the next five runs, in RFC 3339; empty while it is disabled.
+    next_runs: Vec<String>,
+    /// The newest run that has a message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_run: Option<ScheduleRunView>,
+    /// The newest run that was left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_skip: Option<ScheduleSkipView>,
+}
+
+/// The message of a schedule. The fields are those of any message.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ScheduleMessage<'a> {
+    /// Sending service: the token's own, which is also the default. The schedule belongs to it.
+    #[schema(required = false)]
+    sender_service: &'a str,
+    /// Target service. Required, unless there is a `topic`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target_service: Option<&'a str>,
+    /// The topic to publish to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<&'a str>,
+    /// Type of the message.
+    #[schema(min_length = 1, max_length = 100)]
+    message_type: &'a str,
+    /// Any JSON.
+    #[schema(value_type = Value)]
+    content: Option<&'a RawValue>,
+    /// Without a `correlation_id`, each message gets `schedule:NAME`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    metadata: Option<&'a RawValue>,
+    /// Messages with higher priority go first within a target; default 4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 0, maximum = 9)]
+    priority: Option<u8>,
+    /// Retries after the first attempt; default: the service's setting, or else the hub's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 0, maximum = 100)]
+    max_retries: Option<u8>,
+    /// With a key, a run waits until the one before it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 128)]
+    ordering_key: Option<&'a str>,
+    /// No delivery attempt starts later than this after the schedule has fired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 315_360_000)]
+    ttl_seconds: Option<u64>,
+    /// Keep the target's response as the message's `reply`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_reply: Option<bool>,
+}
+
+/// A run of a schedule.
+#[derive(Debug, Serialize, ToSchema)]
+struct ScheduleRunView {
+    /// When it was due.
+    #[schema(format = DateTime)]
+    scheduled_at: String,
+    /// Its message.
+    #[schema(value_type = String, format = "uuid")]
+    message_id: MessageId,
+    /// The state of the message, which may lag. Absent if the store does not have it, or does not answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    status: Option<Status>,
+}
+
+/// A run that was left out.
+#[derive(Debug, Serialize, ToSchema)]
+struct ScheduleSkipView {
+    /// When it was due.
+    #[schema(format = DateTime)]
+    scheduled_at: String,
+    /// Why it was left out.
+    reason: &'static str,
+}
+
+/// A run that a caller has started.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ScheduleFiredView {
+    /// Its message.
+    #[schema(value_type = String, format = "uuid")]
+    pub(super) message_id: MessageId,
+}
+
+/// A page of schedules, sorted by name.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct SchedulePage<'a> {
+    /// The schedules.
+    pub(super) items: Vec<ScheduleView<'a>>,
+    /// Where the next page starts; null at the end.
+    #[schema(required = true)]
+    pub(super) next_cursor: Option<String>,
+}
+
+/// Shows schedules, each with the state of its last message.
+pub(super) async fn views<'a>(
+    hub: &Hub,
+    caller: &Caller,
+    schedules: &[&'a Schedule],
+) -> Result<Vec<ScheduleView<'a>>, Problem> {
+    let now = hub.clock.moment().date;
+    let mut views =
+        schedules.iter().map(|schedule| view(caller, schedule, now)).collect::<Result<Vec<_>, _>>()?;
+    let runs: Vec<_> = views.iter_mut().filter_map(|view| view.last_run.as_mut()).collect();
+    let ids: Vec<_> = runs.iter().map(|run| run.message_id).collect();
+    let deadline = hub.deadline();
+    match hub.store_call(deadline, hub.consumer_queue.statuses(&ids, Consistency::Stale, deadline)).await {
+        Ok(summaries) => {
+            for (run, summary) in runs.into_iter().zip(summaries) {
+                run.status = summary.map(|summary| summary.status);
+            }
+        }
+        Err(error) => tracing::debug!(%error, "schedules are shown without the states of their messages"),
+    }
+    Ok(views)
+}
+
+fn view<'a>(caller: &Caller, schedule: &'a Schedule, now: Timestamp) -> Result<ScheduleView<'a>, Problem> {
+    let Definition { timing, message, is_publication, overlap, catch_up, label } = &*schedule.definition;
+    let (cron, time_zone, every_seconds) = match timing {
+        Timing::Cron { expression, time_zone } => (Some(&**expression), Some(&**time_zone), None),
+        Timing::Every { seconds } => (None, None, Some(*seconds)),
+    };
+    let is_reader = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_service(&message.sender);
+    let shows_contents = is_reader || caller.0.may_send_as(&message.sender);
+    let shown = |text: Option<&'a str>| text.filter(|_| shows_contents).map(json::stored).transpose();
+    // Only a newer node may know the zone.
+    let timetable = timing.timetable().ok().filter(|_| schedule.enabled);
+    let next_runs = timetable.iter().flat_map(|timetable| timetable.runs_after(now.max(schedule.cursor)));
+    Ok(ScheduleView {
+        name: schedule.name.as_str(),
+        cron,
+        time_zone,
+        every_seconds,
+        message: ScheduleMessage {
+            sender_service: message.sender.as_str(),
+            target_service: (!is_publication).then(|| message.target.as_str()),
+            topic: is_publication.then(|| message.target.as_str()),
+            message_type: &message.message_type,
+            content: shown(Some(&message.content))?,
+            metadata: shown(message.metadata.as_deref())?,
+            priority: (message.priority != Priority::default()).then(|| message.priority.get()),
+            max_retries: message.max_retries,
+            ordering_key: message.ordering_key.as_deref(),
+            ttl_seconds: message.ttl_s,
+            keep_reply: message.keep_reply.then_some(true),
+        },
+        contents_hidden: !shows_contents,
+        overlap: overlap.as_str(),
+        catch_up: catch_up.as_str(),
+        enabled: schedule.enabled,
+        label: label.as_deref(),
+        next_runs: next_runs.take(NEXT_RUNS).map(|date| timing.format(date)).collect(),
+        last_run: schedule.last_run.map(|run| ScheduleRunView {
+            scheduled_at: timing.format(run.date),
+            message_id: run.message,
+            status: None,
+        }),
+        last_skip: schedule.last_skip.map(|skip| ScheduleSkipView {
+            scheduled_at: timing.format(skip.date),
+            reason: skip.reason.as_str(),
+        }),
+    })
+}

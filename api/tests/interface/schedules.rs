@@ -1,0 +1,90 @@
+//! Schedules: definitions, times and rights.
+
+use hub_core::access::Scope;
+use hub_core::error::code;
+use serde_json::{Value, json};
+
+use crate::harness::{Call, Harness, token};
+
+const NIGHTLY: &str = "/api/v1/schedules/nightly";
+
+fn definition() -> Value {
+    json!({
+        "cron": "30 2 * * *",
+        "time_zone": "Europe/Berlin",
+        "message": {"target_service": "stock", "message_type": "t", "content": "secret", "ttl_seconds": 60},
+    })
+}
+
+#[tokio::test]
+async fn a_schedule_shows_its_next_five_runs_in_its_zone_and_a_dry_run_stores_nothing() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let call = async |call: Call| harness.call(call.admin()).await;
+    let preview = call(Call::put(&format!("{NIGHTLY}?dry_run")).json(&definition())).await.expect(200).json();
+    let nights: Vec<_> = (24..29).map(|day| format!("2026-11-{day}T02:30:00+01:00")).collect();
+    assert_eq!((&preview["next_runs"], &preview["message"]["ttl_seconds"]), (&json!(nights), &json!(60)));
+    call(Call::get(NIGHTLY)).await.rejected(code::NO_SCHEDULE);
+    for status in [201, 200] {
+        assert_eq!(call(Call::put(NIGHTLY).json(&definition())).await.expect(status).json(), preview);
+    }
+    assert_eq!(call(Call::post(&format!("{NIGHTLY}/disable"))).await.json()["next_runs"], json!([]));
+}
+
+#[tokio::test]
+async fn a_definition_that_cannot_work_is_refused_with_its_field() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    for (pointer, value) in [
+        ("/cron", json!("0 0 30 2 *")),
+        ("/cron", Value::Null),
+        ("/every_seconds", json!(5)),
+        ("/time_zone", json!("Berlin")),
+        ("/overlap", json!("buffer_one")),
+        ("/label", json!("")),
+        ("/message", Value::Null),
+        ("/message/target_service", json!("nobody")),
+        ("/message/deliver_at", json!("2027-01-01T00:00:00Z")),
+        ("/message/check", json!({"path": "/check"})),
+        ("/message/priority", json!(10)),
+    ] {
+        let mut body = definition();
+        let (parent, field) = pointer.rsplit_once('/').unwrap();
+        body.pointer_mut(parent).unwrap()[field] = value;
+        assert_eq!(
+            harness.call(Call::put(NIGHTLY).admin().json(&body)).await.expect(422).pointers(),
+            [pointer]
+        );
+    }
+    assert!(harness.fakes.control.view().schedules.is_empty());
+}
+
+#[tokio::test]
+async fn a_schedule_belongs_to_its_sender() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let [owner, other] = ["shop", "stock"].map(|service| token(service, &[Scope::MessagesSend]));
+    harness.call(Call::put(NIGHTLY).token(&owner).json(&definition())).await.expect(201);
+    let actions = ["run", "disable"].map(|action| Call::post(&format!("{NIGHTLY}/{action}")));
+    for call in actions.into_iter().chain([Call::put(NIGHTLY).json(&definition()), Call::delete(NIGHTLY)]) {
+        harness.call(call.token(&other)).await.rejected(code::FOREIGN_SERVICE);
+    }
+    harness.call(Call::get(NIGHTLY).token(&other)).await.rejected(code::NO_SCHEDULE);
+    let tracker = token("support", &[Scope::MessagesTrack]);
+    let list = harness.call(Call::get("/api/v1/schedules").token(&tracker)).await.expect(200).text();
+    assert!(list.contains("nightly") && !list.contains("secret"), "{list}");
+    harness.call(Call::delete(NIGHTLY).token(&owner)).await.expect(204);
+}
+
+#[tokio::test]
+async fn a_run_that_is_repeated_with_its_key_fires_once() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    harness.call(Call::put(NIGHTLY).admin().json(&definition())).await.expect(201);
+    let run = async || {
+        harness.fakes.clock.0.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        harness
+            .call(Call::post(&format!("{NIGHTLY}/run")).admin().header("idempotency-key", "k"))
+            .await
+            .expect(202)
+            .json()
+    };
+    let (first, second) = tokio::join!(run(), run());
+    assert_eq!((first, harness.fakes.control.view().firings.len()), (second, 1));
+}

@@ -1,0 +1,203 @@
+//! `sagas`: starts and shows sagas, and moves on those that are stuck.
+
+use clap::Subcommand;
+use clap_complete::ArgValueCompleter;
+use hub_core::id::{SagaId, StepName};
+use hub_core::parse;
+use hub_core::saga::Status;
+use message_hub_client::{Answer, Call, push_query};
+use serde_json::{Value, json};
+
+use super::args::ClientArgs;
+use super::messages::{PageArgs, with_wait};
+use super::output::Column;
+use super::{Exit, Failure, Output, arg_parsers, completers, output, time_args};
+
+const BASE: &str = "/api/v1/sagas";
+
+const LIST: &[Column] = &[
+    ("ID", "/id"),
+    ("STATUS", "/status"),
+    ("STEP", "/step"),
+    ("SERVICE", "/target_service"),
+    ("WHY STUCK", "/stuck_reason"),
+    ("OWNER", "/owner"),
+    ("STARTED", "/created_at"),
+];
+
+const ITEM: &[Column] = &[
+    ("id", "/id"),
+    ("status", "/status"),
+    ("cause", "/cause"),
+    ("step", "/step"),
+    ("why", "/waiting_for/explanation"),
+    ("what helps", "/waiting_for/action"),
+    ("owner", "/owner"),
+    ("key", "/idempotency_key"),
+    ("started", "/created_at"),
+    ("times out", "/expires_at"),
+    ("ended", "/ended_at"),
+];
+
+const STEPS: &[Column] =
+    &[("STEP", "/name"), ("SERVICE", "/target_service"), ("PIVOT", "/pivot"), ("STATUS", "/status")];
+
+const MESSAGES: &[Column] = &[
+    ("MESSAGE", "/id"),
+    ("TYPE", "/message_type"),
+    ("PHASE", "/phase"),
+    ("OUTCOME", "/outcome"),
+    ("REPLY", "/reply"),
+    ("ERROR", "/error_message"),
+    ("RESOLVED", "/resolution/note"),
+];
+
+const EXAMPLE: &str = r#"A file:
+  {"steps": [
+    {"name": "pay", "target_service": "payments",
+     "action": {"message_type": "charge", "content": {"order": 7}},
+     "compensation": {"message_type": "refund", "content": {"order": 7}}},
+    {"name": "ship", "target_service": "shipping", "pivot": true,
+     "action": {"message_type": "ship", "content": {"order": 7}}}]}"#;
+
+/// Start and show sagas, and move on those that are stuck.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Start a saga.
+    #[command(after_help = EXAMPLE)]
+    Start {
+        /// Its definition, as JSON; - reads standard input.
+        #[arg(long, short = 'f', value_name = "FILE|-")]
+        file: String,
+        /// Wait for its end, for up to 1m. Exit code 1 if it was compensated, 4 if it is still open.
+        #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION")]
+        wait: Option<u32>,
+        /// Requests with the same key are carried out once [default: a new key].
+        #[arg(long, value_name = "KEY")]
+        idempotency_key: Option<String>,
+    },
+    /// List the open sagas, oldest first.
+    List {
+        /// Only those in this state.
+        #[arg(long, value_parser = Status::OPEN.map(Status::as_str))]
+        status: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Show a saga with its steps and messages.
+    Get {
+        #[command(flatten)]
+        saga: SagaArg,
+        /// Wait until it has ended or is stuck, for up to 1m.
+        #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION")]
+        wait: Option<u32>,
+    },
+    /// Make a saga compensate, unless it has reached its pivot.
+    Abort(Decision),
+    /// Send the message of a stuck saga again.
+    Retry(Decision),
+    /// Move a stuck saga on, after you have settled its step by hand.
+    Resolve {
+        #[command(flatten)]
+        saga: SagaArg,
+        /// done: the stuck action or compensation has happened. failed: the pivot has not, so the saga compensates.
+        #[arg(long, value_parser = ["done", "failed"])]
+        outcome: String,
+        /// What you have done or found.
+        #[arg(long, value_name = "TEXT")]
+        note: String,
+        /// Only if the saga is still stuck at this step.
+        #[arg(long)]
+        step: Option<StepName>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct SagaArg {
+    /// The saga.
+    #[arg(add = ArgValueCompleter::new(completers::sagas))]
+    id: SagaId,
+}
+
+#[derive(Debug, clap::Args)]
+struct Decision {
+    #[command(flatten)]
+    saga: SagaArg,
+    /// Why, for the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl Decision {
+    fn call(self, action: &str) -> Call {
+        Call::post(format!("{BASE}/{}/{action}", self.saga.id)).reason(self.reason)
+    }
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let client = args.client.client()?;
+    let output = args.client.output();
+    let call = match args.command {
+        Command::Start { file, wait, idempotency_key } => {
+            let definition = parse::json(&arg_parsers::file_or_stdin(&file)?)
+                .map_err(|error| Failure::Usage(format!("{file} is not JSON: {error}")))?;
+            let call =
+                with_wait(Call::post(BASE).json(definition.get().to_owned()).key(idempotency_key), wait);
+            let response = client.send(call).await.map_err(Failure::Idempotent)?;
+            show(output, &response)?;
+            return if wait.is_some() { require_completed(&response) } else { Ok(()) };
+        }
+        Command::List { status, page } => {
+            let mut path = BASE.to_owned();
+            if let Some(status) = status {
+                push_query(&mut path, "status", &status);
+            }
+            page.push(&mut path);
+            return output.page(&client.send(Call::get(path)).await?.body, LIST);
+        }
+        Command::Get { saga, wait } => with_wait(Call::get(format!("{BASE}/{}", saga.id)), wait),
+        Command::Abort(decision) => decision.call("abort"),
+        Command::Retry(decision) => decision.call("retry"),
+        Command::Resolve { saga, outcome, note, step } => Call::post(format!("{BASE}/{}/resolve", saga.id))
+            .json(json!({ "outcome": outcome, "note": note, "step": step }).to_string()),
+    };
+    show(output, &client.send(call).await?)
+}
+
+fn require_completed(response: &Answer) -> Result<(), Failure> {
+    match response.json::<Value>()?["status"].as_str() {
+        Some("completed") => Ok(()),
+        Some("compensated") => Err(Failure::Reported(Exit::Failed)),
+        _ => Err(Failure::Reported(Exit::Unknown)),
+    }
+}
+
+fn show(output: Output, response: &Answer) -> Result<(), Failure> {
+    output.item(&response.body, ITEM)?;
+    if !output.is_table() {
+        return Ok(());
+    }
+    output.nested_list(&response.body, "/steps", STEPS)?;
+    let saga: Value = response.json()?;
+    let steps = saga["steps"].as_array().into_iter().flatten();
+    let mut messages: Vec<&Value> = steps.filter_map(|step| step["messages"].as_array()).flatten().collect();
+    messages.sort_by_key(|message| message["number"].as_u64());
+    output.nested_list(&json!(messages).to_string().into(), "", MESSAGES)?;
+    if let Some(id) = saga["id"].as_str().filter(|_| saga["status"] == "stuck") {
+        if let Some(message) = messages.last().and_then(|message| message["id"].as_str()) {
+            output::note(&format!("to see each attempt and response: message-hub messages get {message}"));
+        }
+        output::note(&format!(
+            "if you settle the step by hand: message-hub sagas resolve {id} --outcome done --note TEXT"
+        ));
+    }
+    Ok(())
+}

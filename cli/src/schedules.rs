@@ -1,0 +1,239 @@
+//! `schedules`: sends messages at fixed times.
+
+use clap::{ArgGroup, Subcommand};
+use clap_complete::ArgValueCompleter;
+use hub_core::id::{ScheduleName, ServiceName};
+use hub_core::schedule::MAX_INTERVAL_S;
+use message_hub_client::{Answer, Call, MessageInput};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::arg_parsers::json_text;
+use super::args::ClientArgs;
+use super::messages::PageArgs;
+use super::output::Column;
+use super::{Failure, Output, completers, output, time_args};
+
+const BASE: &str = "/api/v1/schedules";
+
+const LIST: &[Column] = &[
+    ("SCHEDULE", "/name"),
+    ("CRON", "/cron"),
+    ("ZONE", "/time_zone"),
+    ("EVERY (S)", "/every_seconds"),
+    ("ENABLED", "/enabled"),
+    ("NEXT RUN", "/next_runs/0"),
+    ("LAST RUN", "/last_run/scheduled_at"),
+    ("STATUS", "/last_run/status"),
+];
+
+const ITEM: &[Column] = &[
+    ("schedule", "/name"),
+    ("label", "/label"),
+    ("cron", "/cron"),
+    ("time zone", "/time_zone"),
+    ("every (s)", "/every_seconds"),
+    ("enabled", "/enabled"),
+    ("overlap", "/overlap"),
+    ("catch up", "/catch_up"),
+    ("from", "/message/sender_service"),
+    ("to", "/message/target_service"),
+    ("topic", "/message/topic"),
+    ("type", "/message/message_type"),
+    ("content", "/message/content"),
+    ("metadata", "/message/metadata"),
+    ("ordering key", "/message/ordering_key"),
+    ("ttl (s)", "/message/ttl_seconds"),
+    ("last run", "/last_run/scheduled_at"),
+    ("last message", "/last_run/message_id"),
+    ("its status", "/last_run/status"),
+    ("last skipped", "/last_skip/scheduled_at"),
+    ("why", "/last_skip/reason"),
+];
+
+/// Send messages at fixed times.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "To see earlier runs: message-hub messages list --correlation-id schedule:NAME")]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create or replace a schedule. What you leave out, such as its zone or its sender, goes back to the default.
+    #[command(
+        after_help = "Example:\n  message-hub schedules set nightly --cron '30 2 * * *' --time-zone Europe/Berlin --target demo --type report"
+    )]
+    Set(Box<Set>),
+    /// List schedules.
+    List(PageArgs),
+    /// Show a schedule with its next five runs.
+    Get(Name),
+    /// Send its message now.
+    Run(Name),
+    /// Stop it from firing, until you enable it.
+    Disable(Name),
+    /// Let it fire again.
+    Enable(Name),
+    /// Delete a schedule.
+    Delete {
+        #[command(flatten)]
+        name: Name,
+        /// Delete it without a question.
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Name {
+    /// The schedule.
+    #[arg(add = ArgValueCompleter::new(completers::schedules))]
+    name: ScheduleName,
+}
+
+impl Name {
+    fn path(&self, rest: &str) -> String {
+        format!("{BASE}/{}{rest}", self.name)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+struct Set {
+    #[command(flatten)]
+    name: Name,
+    #[command(flatten)]
+    timing: TimingArgs,
+    /// Check it and show its next runs, but store nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    message: MessageArgs,
+}
+
+#[derive(Debug, clap::Args, Serialize)]
+#[command(group(ArgGroup::new("when").required(true)))]
+struct TimingArgs {
+    /// Minute, hour, day of month, month and day of week, in quotes; or @hourly, @daily, @weekly, @monthly, @yearly.
+    #[arg(long, group = "when", value_name = "EXPRESSION")]
+    cron: Option<String>,
+    /// The time zone of --cron, e.g. Europe/Berlin [default: UTC].
+    #[arg(long, conflicts_with = "every_seconds", value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// An interval instead, e.g. 15m.
+    #[arg(long = "every", group = "when", value_parser = time_args::seconds_between(1, MAX_INTERVAL_S), value_name = "DURATION")]
+    every_seconds: Option<u32>,
+    /// Whether a run is sent while the last message is open [default: allow].
+    #[arg(long, value_parser = ["allow", "skip"])]
+    overlap: Option<String>,
+    /// Which of the runs that are over a minute late is sent [default: last].
+    #[arg(long, value_parser = ["last", "none"])]
+    catch_up: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Message", group(ArgGroup::new("to").required(true)))]
+struct MessageArgs {
+    /// Target service.
+    #[arg(long, group = "to", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
+    target: Option<ServiceName>,
+    /// Publish to this topic instead.
+    #[arg(long, group = "to", add = ArgValueCompleter::new(completers::topics))]
+    topic: Option<ServiceName>,
+    /// Message type, e.g. report.build.
+    #[arg(long = "type", value_name = "TYPE")]
+    message_type: String,
+    /// JSON; @FILE reads a file, - reads standard input.
+    #[arg(long, default_value = "{}", value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
+    content: String,
+    /// A JSON object; @FILE reads a file.
+    #[arg(long, value_name = "JSON|@FILE")]
+    metadata: Option<String>,
+    /// Sending service, to which the schedule belongs [default: the token's service].
+    #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
+    sender: Option<ServiceName>,
+    /// With a key, a run waits until the one before it has ended.
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    ordering_key: Option<String>,
+    /// Give a run up after this time, e.g. 2h.
+    #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
+    ttl: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ScheduleInput {
+    #[serde(flatten)]
+    timing: TimingArgs,
+    message: MessageInput,
+}
+
+impl MessageArgs {
+    fn into_input(self) -> Result<MessageInput, Failure> {
+        let metadata = self.metadata.map(|text| json_text("--metadata", &text)).transpose()?;
+        Ok(MessageInput {
+            sender_service: self.sender.as_ref().map(ToString::to_string),
+            target_service: self.target.as_ref().map(ToString::to_string),
+            topic: self.topic.as_ref().map(ToString::to_string),
+            message_type: Some(self.message_type),
+            content: Some(json_text("--content", &self.content)?.get().into()),
+            metadata: metadata.map(|json| json.get().into()),
+            ordering_key: self.ordering_key,
+            ttl_seconds: self.ttl.map(i64::try_from).transpose().map_err(Failure::failed)?,
+            ..MessageInput::default()
+        })
+    }
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let client = args.client.client()?;
+    let output = args.client.output();
+    match args.command {
+        Command::Set(set) => {
+            let Set { name, timing, dry_run, message } = *set;
+            let body = serde_json::to_string(&ScheduleInput { timing, message: message.into_input()? })
+                .map_err(Failure::failed)?;
+            let path = name.path(if dry_run { "?dry_run=true" } else { "" });
+            show(output, &client.send(Call::put(path).json(body)).await?)?;
+            if dry_run {
+                output::note("dry run: nothing was stored");
+            }
+            Ok(())
+        }
+        Command::List(page) => {
+            let mut path = BASE.to_owned();
+            page.push(&mut path);
+            output.page(&client.send(Call::get(path)).await?.body, LIST)
+        }
+        Command::Get(name) => show(output, &client.send(Call::get(name.path(""))).await?),
+        Command::Disable(name) => show(output, &client.send(Call::post(name.path("/disable"))).await?),
+        Command::Enable(name) => show(output, &client.send(Call::post(name.path("/enable"))).await?),
+        Command::Run(name) => output
+            .item(&client.send(Call::post(name.path("/run"))).await?.body, &[("message", "/message_id")]),
+        Command::Delete { name, yes } => {
+            if !yes
+                && output::can_prompt()
+                && !output::confirm(&format!("Delete the schedule {}?", name.name))?
+            {
+                return Err(output::report_declined());
+            }
+            client.send(Call::delete(name.path(""))).await?;
+            output::note(&format!("deleted {}. The messages of earlier runs are still delivered", name.name));
+            Ok(())
+        }
+    }
+}
+
+fn show(output: Output, response: &Answer) -> Result<(), Failure> {
+    output.item(&response.body, ITEM)?;
+    if !output.is_table() {
+        return Ok(());
+    }
+    let schedule: Value = response.json()?;
+    if let Some(name) = schedule["name"].as_str().filter(|_| schedule["enabled"] == false) {
+        output::note(&format!("it does not fire until you run: message-hub schedules enable {name}"));
+    }
+    output.nested_list(&response.body, "/next_runs", &[("NEXT RUNS", "")])
+}

@@ -1,0 +1,125 @@
+//! Commands about schedules.
+
+use std::sync::Arc;
+
+use super::requests::CachedReply;
+use super::services::{check_formats, invalid};
+use super::{Formats, Refusal, ScheduleChange, ScheduleCommand, State};
+use crate::id::{MessageId, ScheduleName, ServiceName};
+use crate::schedule::{Definition, MAX_SCHEDULES, Refused, Schedule};
+use crate::time::Timestamp;
+
+/// With this many firings that are not sent, callers cannot add more. The leader adds at most one for each schedule.
+const MAX_FIRINGS: usize = 2 * MAX_SCHEDULES;
+
+impl State {
+    /// The schedule that a caller is about to change, if it exists.
+    ///
+    /// # Errors
+    /// It has another sender than `only_sender`.
+    pub fn schedule_to_change(
+        &self,
+        name: &ScheduleName,
+        only_sender: Option<&ServiceName>,
+    ) -> Result<Option<&Schedule>, Refused> {
+        match (self.schedules.get(name), only_sender) {
+            (Some(schedule), Some(sender)) if schedule.definition.message.sender != *sender => {
+                Err(Refused::Foreign)
+            }
+            (schedule, _) => Ok(schedule.map(AsRef::as_ref)),
+        }
+    }
+}
+
+pub(super) fn apply(state: &mut State, command: &ScheduleCommand) -> Result<CachedReply, Refusal> {
+    check_formats(state, Formats::V0_3)?;
+    let has_effect = match command {
+        ScheduleCommand::Change { name, only_sender, date, change } => {
+            return apply_change(state, name, only_sender.as_ref(), *date, change);
+        }
+        ScheduleCommand::Fire { name, revision, date } => advance_cursor(state, name, *revision, *date)
+            .map(|schedule| fire(state, schedule, *date))
+            .is_some(),
+        ScheduleCommand::Skip { name, revision, skip } => advance_cursor(state, name, *revision, skip.date)
+            .map(|schedule| store(state, Schedule { last_skip: Some(*skip), ..schedule }))
+            .is_some(),
+        ScheduleCommand::Sent { message } => mark_sent(state, *message),
+    };
+    Ok(CachedReply::Changed(has_effect.into()))
+}
+
+fn apply_change(
+    state: &mut State,
+    name: &ScheduleName,
+    only_sender: Option<&ServiceName>,
+    date: Timestamp,
+    change: &ScheduleChange,
+) -> Result<CachedReply, Refusal> {
+    let old = state.schedule_to_change(name, only_sender)?.cloned();
+    let (definition, enabled) = match (change, &old) {
+        (ScheduleChange::Put { .. }, None) if state.schedules.len() >= MAX_SCHEDULES => {
+            return Err(Refused::TooMany.into());
+        }
+        (ScheduleChange::Put { definition, enabled }, _) => (definition, *enabled),
+        (_, None) => return Err(Refused::Missing.into()),
+        (ScheduleChange::SetEnabled { enabled }, Some(old)) => (&old.definition, Some(*enabled)),
+        (ScheduleChange::Run, Some(old)) => return run(state, old.clone(), date),
+        (ScheduleChange::Delete, Some(_)) => {
+            state.schedules.remove(name);
+            return Ok(CachedReply::Done);
+        }
+    };
+    definition.check().map_err(invalid)?;
+    let schedule = Schedule::put(
+        old.as_ref(),
+        name.clone(),
+        Definition::clone(definition),
+        enabled,
+        date,
+        state.revision,
+    );
+    store(state, schedule);
+    Ok(CachedReply::Schedule { name: name.clone(), created: old.is_none() })
+}
+
+fn run(state: &mut State, schedule: Schedule, date: Timestamp) -> Result<CachedReply, Refusal> {
+    if state.restore_hold.is_some() {
+        return Err(Refused::RestoreHold.into());
+    }
+    if state.firings.len() >= MAX_FIRINGS {
+        return Err(Refused::TooManyFirings.into());
+    }
+    Ok(CachedReply::Fired(fire(state, schedule, date)))
+}
+
+/// The schedule with its cursor at `date`; `None` if the leader's decision is out of date.
+fn advance_cursor(state: &State, name: &ScheduleName, revision: u64, date: Timestamp) -> Option<Schedule> {
+    let schedule = state.schedules.get(name).filter(|_| state.restore_hold.is_none())?;
+    let is_current = schedule.is_ready() && schedule.revision == revision && schedule.cursor < date;
+    is_current.then(|| Schedule { cursor: date, ..Schedule::clone(schedule) })
+}
+
+fn fire(state: &mut State, mut schedule: Schedule, date: Timestamp) -> MessageId {
+    let firing = schedule.fire(date, state.clock);
+    let message = firing.message;
+    state.firings.insert(message, Arc::new(firing));
+    store(state, schedule);
+    message
+}
+
+fn mark_sent(state: &mut State, message: MessageId) -> bool {
+    let Some(firing) = state.firings.remove(&message) else { return false };
+    if let Some(schedule) = state.schedules.get_mut(&firing.schedule)
+        && let Some(run) = Arc::make_mut(schedule).last_run.as_mut().filter(|run| run.message == message)
+    {
+        run.is_sent = true;
+    }
+    true
+}
+
+fn store(state: &mut State, schedule: Schedule) {
+    state.schedules.insert(schedule.name.clone(), Arc::new(schedule));
+}
+
+#[cfg(test)]
+mod tests;

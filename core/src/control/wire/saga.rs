@@ -1,0 +1,120 @@
+//! Frozen shapes of sagas, and of the commands about them.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::KIND_SNAPSHOT_SAGA;
+use super::frozen::{List, Optional, frozen, frozen_arc};
+use super::template::TemplateV1;
+use crate::codec::{CodecError, Envelope, decode_body};
+use crate::control::SagaCommand;
+use crate::id::{MessageId, RequestId, SagaId, StepName};
+use crate::message::Fingerprint;
+use crate::origin::SagaPhase;
+use crate::saga::{
+    Cause, Definition, Move, Outcome, Progress, Refused, Report, Resolution, Saga, Status, Step, StuckReason,
+};
+use crate::time::Timestamp;
+
+frozen!(enum PhaseV1 of SagaPhase { Action {}, Compensation {} });
+frozen!(enum StatusV1 of Status { Running {}, Compensating {}, Stuck {}, Completed {}, Compensated {} });
+frozen!(enum StuckReasonV1 of StuckReason { PivotUnknown {}, ActionFailed {}, CompensationFailed {}, Restored {} });
+frozen!(enum ProgressV1 of Progress { Active {}, Stuck { reason: StuckReasonV1 }, Completed {}, Compensated {} });
+frozen!(enum CauseV1 of Cause { Rejected {}, Failed {}, Timeout {}, Aborted {} });
+frozen!(enum OutcomeV1 of Outcome { Delivered {}, Rejected {}, NotSent {}, Failed {} });
+frozen!(struct ReportV1 of Report { outcome: OutcomeV1, reply: Option<Arc<str>>, error: Option<Arc<str>> });
+frozen!(struct ResolutionV1 of Resolution { is_done: bool, by: Arc<str>, note: Arc<str> });
+
+frozen!(struct StepV1 of Step {
+    name: StepName,
+    action: TemplateV1,
+    compensation: Optional<TemplateV1>,
+    is_pivot: bool,
+});
+
+frozen!(struct DefinitionV1 of Definition {
+    owner: Arc<str>,
+    key: Option<(Arc<str>, Fingerprint)>,
+    timeout_s: u32,
+    steps: List<StepV1>,
+    traceparent: Option<Arc<str>>,
+});
+frozen_arc!(DefinitionV1 of Definition);
+
+frozen!(struct MoveV1 of Move {
+    step: usize,
+    phase: PhaseV1,
+    message: MessageId,
+    report: Optional<ReportV1>,
+    resolution: Optional<ResolutionV1>,
+});
+
+frozen!(struct SagaV1 of Saga {
+    id: SagaId,
+    definition: DefinitionV1,
+    progress: ProgressV1,
+    cause: Optional<CauseV1>,
+    was_restored: bool,
+    history: List<MoveV1>,
+    current: MoveV1,
+    created_at: Timestamp,
+    updated_at: Timestamp,
+});
+
+frozen!(enum SagaRefusedV1 of Refused {
+    Missing {},
+    TooMany {},
+    KeyReused {},
+    PastPivot {},
+    NotStuck { status: StatusV1 },
+    OtherMove {},
+    NotPivot {},
+});
+
+frozen!(enum SagaCommandV1 of SagaCommand {
+    Start { id: SagaId, definition: DefinitionV1 },
+    Advance { id: SagaId, message: MessageId, report: ReportV1 },
+    Abort { id: SagaId },
+    Retry { id: SagaId, message: MessageId },
+    Resolve { id: SagaId, message: MessageId, resolution: ResolutionV1 },
+    Forget { ids: Vec<SagaId> },
+    MarkRestored {},
+});
+
+pub(super) fn size_hint(command: &SagaCommand) -> usize {
+    match command {
+        SagaCommand::Start { definition, .. } => 1_024 + 1_024 * definition.steps.len() + definition.bytes(),
+        SagaCommand::Advance { report, .. } => 128 + report.bytes(),
+        SagaCommand::Forget { ids } => 64 + 17 * ids.len(),
+        _ => 512,
+    }
+}
+
+pub(super) fn snapshot_part(saga: &Saga) -> Envelope {
+    Envelope::required(KIND_SNAPSHOT_SAGA, 1, &SagaV1::from(saga.clone()))
+}
+
+pub(super) fn decode_part(envelope: &Envelope) -> Result<Saga, CodecError> {
+    match (envelope.kind, envelope.version) {
+        (KIND_SNAPSHOT_SAGA, 1) => Ok(decode_body::<SagaV1>(&envelope.body)?.into()),
+        (kind, version) => Err(CodecError::Unknown { kind, version }),
+    }
+}
+
+/// A saga as the archive keeps it.
+pub(in crate::control) fn saga_to_bytes(saga: &Saga) -> Vec<u8> {
+    let mut out = BytesMut::new();
+    snapshot_part(saga).write(RequestId(Uuid::nil()), &mut out);
+    out.into()
+}
+
+/// Reads a saga from the archive.
+///
+/// # Errors
+/// The bytes are damaged, or from a newer version.
+pub fn saga_from_bytes(bytes: Vec<u8>) -> Result<Saga, CodecError> {
+    decode_part(&Envelope::read(&mut Bytes::from(bytes))?.1)
+}

@@ -1,0 +1,19 @@
+//! Sagas: steps that run one after the other, and are undone in reverse order if one fails.
+//!
+//! A saga has one current [`Move`], which is one message with a derived id. The leader sends that message, watches it, and reports
+//! its end. The report makes the next move. So each decision is durable before its message exists, and a new leader only has to
+//! send the current message again.
+
+mod definition;
+mod instruction;
+mod record;
+mod table;
+#[cfg(test)]
+pub(crate) mod tests;
+mod transition;
+
+pub use definition::{Definition, MAX_DEFINITION_BYTES, MAX_STEPS, MAX_TIMEOUT_S, Step};
+pub use instruction::{Instruction, Observation};
+pub use record::{Cause, Move, Outcome, Progress, Report, Resolution, Saga, Status, StuckReason};
+pub use table::{MAX_OPEN, RETENTION, Sagas};
+pub use transition::Refused;

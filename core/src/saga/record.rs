@@ -1,0 +1,330 @@
+//! A saga as the control state keeps it, and the message of its current move.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Definition, Step};
+use crate::id::{MessageId, SagaId};
+use crate::message::{Extras, NewMessage, SagaExtras};
+use crate::origin::{SagaOrigin, SagaPhase};
+use crate::time::Timestamp;
+
+/// The state of a saga, as callers see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Status {
+    /// It sends actions.
+    Running,
+    /// It sends compensations.
+    Compensating,
+    /// It needs an operator.
+    Stuck,
+    /// All steps are done. Final.
+    Completed,
+    /// All steps that may have been done are undone. Final.
+    Compensated,
+}
+
+impl Status {
+    /// The states that are not final.
+    pub const OPEN: [Self; 3] = [Self::Running, Self::Compensating, Self::Stuck];
+
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Compensating => "compensating",
+            Self::Stuck => "stuck",
+            Self::Completed => "completed",
+            Self::Compensated => "compensated",
+        }
+    }
+}
+
+/// Whether a saga goes on by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Progress {
+    /// It waits for the end of its current message.
+    Active,
+    /// See [`Status::Stuck`].
+    Stuck {
+        /// Why.
+        reason: StuckReason,
+    },
+    /// See [`Status::Completed`].
+    Completed,
+    /// See [`Status::Compensated`].
+    Compensated,
+}
+
+/// Why a saga needs an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum StuckReason {
+    /// The pivot was neither done nor rejected: it may have happened.
+    PivotUnknown,
+    /// An action after the pivot has failed.
+    ActionFailed,
+    /// A compensation has failed.
+    CompensationFailed,
+    /// The cluster was restored or recovered, so the saga may have gone further than this state knows.
+    Restored,
+}
+
+impl StuckReason {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::PivotUnknown => "pivot_unknown",
+            Self::ActionFailed => "action_failed",
+            Self::CompensationFailed => "compensation_failed",
+            Self::Restored => "restored",
+        }
+    }
+}
+
+/// Why a saga compensates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Cause {
+    /// A participant has rejected an action.
+    Rejected,
+    /// An action could not be delivered.
+    Failed,
+    /// Its time ran out.
+    Timeout,
+    /// A caller has aborted it.
+    Aborted,
+}
+
+impl Cause {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Rejected => "rejected",
+            Self::Failed => "failed",
+            Self::Timeout => "timeout",
+            Self::Aborted => "aborted",
+        }
+    }
+}
+
+/// How the message of a move has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The participant has done it.
+    Delivered,
+    /// The participant has refused it.
+    Rejected,
+    /// It has not arrived, and never will.
+    NotSent,
+    /// Any other end: the participant may have done it.
+    Failed,
+}
+
+impl Outcome {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Delivered => "delivered",
+            Self::Rejected => "rejected",
+            Self::NotSent => "not_sent",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// What the leader reports about the end of a message. The saga keeps it, because the message may be deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// How it has ended.
+    pub outcome: Outcome,
+    /// JSON text of the response that has accepted or rejected it, unless that is empty or too long.
+    pub reply: Option<Arc<str>>,
+    /// Why it was not delivered.
+    pub error: Option<Arc<str>>,
+}
+
+impl From<Outcome> for Report {
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, reply: None, error: None }
+    }
+}
+
+impl Report {
+    /// Bytes of its texts.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.reply.iter().chain(&self.error).map(|text| text.len()).sum()
+    }
+}
+
+/// An operator's word on a move that was stuck.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Resolution {
+    /// Whether the work of the move is done. Only the pivot can fail.
+    pub is_done: bool,
+    /// The operator.
+    pub by: Arc<str>,
+    /// What the operator has done or found.
+    pub note: Arc<str>,
+}
+
+/// One message of a saga: the action or the compensation of a step.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Move {
+    /// The index of the step.
+    pub step: usize,
+    /// Whether it does the step, or undoes it.
+    pub phase: SagaPhase,
+    /// The id of the message. It names the move, and holds the time at which it began.
+    pub message: MessageId,
+    /// How the message has ended.
+    pub report: Option<Report>,
+    /// What an operator has decided.
+    pub resolution: Option<Resolution>,
+}
+
+impl Move {
+    /// Whether its work is done.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        match &self.resolution {
+            Some(resolution) => resolution.is_done,
+            None => self.report.as_ref().is_some_and(|report| report.outcome == Outcome::Delivered),
+        }
+    }
+
+    /// JSON text of the participant's response.
+    #[must_use]
+    pub fn reply(&self) -> Option<&str> {
+        self.report.as_ref()?.reply.as_deref()
+    }
+}
+
+/// A saga.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Saga {
+    /// Its id.
+    pub id: SagaId,
+    /// What its owner has asked for.
+    pub definition: Arc<Definition>,
+    /// Whether it goes on by itself.
+    pub progress: Progress,
+    /// Why it compensates. An abort sets this while the current action is still open.
+    pub cause: Option<Cause>,
+    /// Whether it was open during a restore or a recovery. Any step may then be done or undone, whatever the moves say.
+    pub was_restored: bool,
+    /// The moves before the current one, oldest first.
+    pub history: Vec<Move>,
+    /// The newest move.
+    pub current: Move,
+    /// When it started.
+    pub created_at: Timestamp,
+    /// When it last moved, became stuck, or ended.
+    pub updated_at: Timestamp,
+}
+
+impl Saga {
+    /// Its state, as callers see it.
+    #[must_use]
+    pub const fn status(&self) -> Status {
+        match (self.progress, self.current.phase) {
+            (Progress::Active, SagaPhase::Action) => Status::Running,
+            (Progress::Active, SagaPhase::Compensation) => Status::Compensating,
+            (Progress::Stuck { .. }, _) => Status::Stuck,
+            (Progress::Completed, _) => Status::Completed,
+            (Progress::Compensated, _) => Status::Compensated,
+        }
+    }
+
+    /// Whether it goes on by itself.
+    #[must_use]
+    pub const fn is_active(&self) -> bool {
+        matches!(self.progress, Progress::Active)
+    }
+
+    /// Why it needs an operator, if it does.
+    #[must_use]
+    pub const fn stuck_reason(&self) -> Option<StuckReason> {
+        if let Progress::Stuck { reason } = self.progress { Some(reason) } else { None }
+    }
+
+    /// When it ended, if it has.
+    #[must_use]
+    pub fn ended_at(&self) -> Option<Timestamp> {
+        matches!(self.progress, Progress::Completed | Progress::Compensated).then_some(self.updated_at)
+    }
+
+    /// When its time runs out; `None` unless the timeout applies to the current move.
+    #[must_use]
+    pub fn expires_at(&self) -> Option<Timestamp> {
+        let timeout = Duration::from_secs(self.definition.timeout_s.into());
+        (self.is_before_pivot() && !self.was_restored).then(|| self.created_at.plus(timeout))
+    }
+
+    /// Whether the current move is an action before the pivot.
+    #[must_use]
+    pub fn is_before_pivot(&self) -> bool {
+        self.current.phase == SagaPhase::Action && self.current.step < self.definition.pivot()
+    }
+
+    /// Whether the current move is the pivot.
+    #[must_use]
+    pub fn is_at_pivot(&self) -> bool {
+        self.current.step == self.definition.pivot()
+    }
+
+    /// The step of the current move. Every saga with a valid definition has one.
+    #[must_use]
+    pub fn step(&self) -> Option<&Step> {
+        self.definition.steps.get(self.current.step)
+    }
+
+    /// All moves, oldest first.
+    pub fn moves(&self) -> impl DoubleEndedIterator<Item = &Move> {
+        self.history.iter().chain([&self.current])
+    }
+
+    /// Its size, for the limits on memory. Replies of the state machine depend on it, so it must not change.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let reports: usize = self.moves().filter_map(|one| one.report.as_ref()).map(Report::bytes).sum();
+        256 + 128 * self.definition.steps.len() + self.definition.bytes() + reports
+    }
+
+    /// The message of the current move, to be stored `now`. Every saga with a valid definition has one.
+    #[must_use]
+    pub fn message(&self, now: Timestamp, max_age: Duration) -> Option<NewMessage> {
+        let step = self.step()?;
+        let template = match self.current.phase {
+            SagaPhase::Action => &step.action,
+            SagaPhase::Compensation => step.compensation.as_ref()?,
+        };
+        let origin = SagaOrigin { id: self.id, step: step.name.clone(), phase: self.current.phase };
+        let saga = Some(SagaExtras { origin, replies: self.replies() });
+        let extras = Extras { keep_reply: true, saga, ..Extras::default() };
+        Some(NewMessage {
+            expires_at: self.expires_at(),
+            traceparent: self.definition.traceparent.clone(),
+            ..template.to_message(self.current.message, &format!("saga:{}", self.id), extras, now, max_age)
+        })
+    }
+
+    /// JSON text of the replies to the actions that are done. The names of steps hold nothing that JSON escapes.
+    fn replies(&self) -> String {
+        let done = self.history.iter().filter(|one| one.phase == SagaPhase::Action && one.is_done());
+        // What an operator has done by hand has no reply, only an earlier rejection.
+        let by_step: BTreeMap<usize, &str> = done
+            .map(|one| (one.step, one.reply().filter(|_| one.resolution.is_none()).unwrap_or("null")))
+            .collect();
+        let entry =
+            |(index, step): (usize, &Step)| Some(format!(r#""{}":{}"#, step.name, by_step.get(&index)?));
+        let entries: Vec<String> = self.definition.steps.iter().enumerate().filter_map(entry).collect();
+        format!("{{{}}}", entries.join(","))
+    }
+}

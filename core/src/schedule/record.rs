@@ -1,0 +1,268 @@
+//! A schedule as the control state keeps it, and the message of a firing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{GRACE, Timing};
+use crate::error::FieldError;
+use crate::id::{MessageId, ScheduleName};
+use crate::message::{Extras, NewMessage, Template, derived_id};
+use crate::origin::ScheduleOrigin;
+use crate::registry::is_short_text;
+use crate::time::Timestamp;
+
+/// Most schedules of a cluster.
+pub const MAX_SCHEDULES: usize = 1_000;
+/// Most bytes of a schedule's message.
+pub const MAX_MESSAGE_BYTES: usize = 64 << 10;
+
+/// What happens if a run is due while the message of the last one is open.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Overlap {
+    /// It is sent.
+    #[default]
+    Allow,
+    /// It is left out.
+    Skip,
+}
+
+impl Overlap {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::Skip => "skip",
+        }
+    }
+}
+
+/// What happens to runs that are later than [`GRACE`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CatchUp {
+    /// The newest of them is sent.
+    #[default]
+    Last,
+    /// All are left out.
+    None,
+}
+
+impl CatchUp {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Last => "last",
+            Self::None => "none",
+        }
+    }
+}
+
+/// Why a run was left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SkipReason {
+    /// See [`Overlap::Skip`].
+    Overlap,
+    /// See [`CatchUp::None`].
+    Missed,
+}
+
+impl SkipReason {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Overlap => "overlap",
+            Self::Missed => "missed",
+        }
+    }
+}
+
+/// Why a command about a schedule had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refused {
+    /// No such schedule.
+    #[error("no schedule has this name, or it is not yours to see")]
+    Missing,
+    /// It has another sender than the caller.
+    #[error(
+        "the schedule with this name belongs to another sender: changing it needs the scope messages:admin"
+    )]
+    Foreign,
+    /// The limit on schedules is reached.
+    #[error("the cluster has {MAX_SCHEDULES} schedules, the limit")]
+    TooMany,
+    /// Too many firings wait for the message store.
+    #[error("too many runs wait for the message store")]
+    TooManyFirings,
+    /// The cluster is under a restore hold.
+    #[error(
+        "the cluster was restored from a backup and runs no schedule yet: run `message-hub cluster resume` first"
+    )]
+    RestoreHold,
+}
+
+/// What the caller says about a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    /// When it fires.
+    pub timing: Timing,
+    /// What it sends. The schedule belongs to this sender.
+    pub message: Template,
+    /// Whether the target is a topic.
+    pub is_publication: bool,
+    /// The policy for runs that overlap.
+    pub overlap: Overlap,
+    /// The policy for missed runs.
+    pub catch_up: CatchUp,
+    /// Names the manifest that manages it. With `None`, an existing schedule keeps its label.
+    pub label: Option<Arc<str>>,
+}
+
+impl Definition {
+    /// Checks what all nodes agree on, which excludes the timing.
+    ///
+    /// # Errors
+    /// The first field that is wrong.
+    pub fn check(&self) -> Result<(), FieldError> {
+        if self.message.bytes() > MAX_MESSAGE_BYTES {
+            return Err(FieldError::too_large(
+                "/message",
+                format!("must be at most {MAX_MESSAGE_BYTES} bytes"),
+            ));
+        }
+        if self.label.as_deref().is_some_and(|label| !is_short_text(label)) {
+            return Err(FieldError::invalid(
+                "/label",
+                "must be 1 to 100 characters, none of them a control character",
+            ));
+        }
+        if self.is_publication && self.overlap == Overlap::Skip {
+            let detail = "cannot be `skip` for a topic: a publication ends before its subscribers begin; use an ordering key";
+            return Err(FieldError::invalid("/overlap", detail));
+        }
+        Ok(())
+    }
+}
+
+/// A run that has a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    /// When it was due.
+    pub date: Timestamp,
+    /// Its message.
+    pub message: MessageId,
+    /// Whether the store has got the message.
+    pub is_sent: bool,
+}
+
+/// A run that was left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skip {
+    /// When it was due.
+    pub date: Timestamp,
+    /// Why it was left out.
+    pub reason: SkipReason,
+}
+
+/// A schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// Its name.
+    pub name: ScheduleName,
+    /// What it sends, and when.
+    pub definition: Arc<Definition>,
+    /// Whether it fires by itself.
+    pub enabled: bool,
+    /// Log index of the last change of the two.
+    pub revision: u64,
+    /// Only runs after this date are still to come.
+    pub cursor: Timestamp,
+    /// The newest run that has a message.
+    pub last_run: Option<Run>,
+    /// The newest run that was left out.
+    pub last_skip: Option<Skip>,
+}
+
+impl Schedule {
+    /// The schedule after a caller has set it on `date`, in the entry `revision`. Without `enabled`, an `old` one stays as it is,
+    /// and a new one is enabled.
+    #[must_use]
+    pub fn put(
+        old: Option<&Self>,
+        name: ScheduleName,
+        mut definition: Definition,
+        enabled: Option<bool>,
+        date: Timestamp,
+        revision: u64,
+    ) -> Self {
+        let Some(old) = old else {
+            let enabled = enabled.unwrap_or(true);
+            return Self {
+                name,
+                definition: Arc::new(definition),
+                enabled,
+                revision,
+                cursor: date,
+                last_run: None,
+                last_skip: None,
+            };
+        };
+        definition.label = definition.label.or_else(|| old.definition.label.clone());
+        let enabled = enabled.unwrap_or(old.enabled);
+        if definition == *old.definition && enabled == old.enabled {
+            return old.clone();
+        }
+        // New times, and those of a schedule that was disabled, were not missed. A cursor that is slightly ahead stays, because
+        // the nodes' clocks differ. One that is far ahead comes from a wrong clock.
+        let restarts = definition.timing != old.definition.timing || !old.enabled;
+        let is_slightly_ahead = (date..date.plus(GRACE)).contains(&old.cursor);
+        let cursor = if restarts && !is_slightly_ahead { date } else { old.cursor };
+        Self { name, definition: Arc::new(definition), enabled, revision, cursor, ..*old }
+    }
+
+    /// Whether it may fire by itself. It waits until its last run is sent, so runs stay in order, and do not pile up while the
+    /// store is down.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.enabled && self.last_run.is_none_or(|run| run.is_sent)
+    }
+
+    /// Records a run for `date`.
+    pub(crate) fn fire(&mut self, date: Timestamp, now: Timestamp) -> Firing {
+        let previous = self.last_run.map(|run| run.message.0).unwrap_or_default();
+        let message = derived_id(
+            now,
+            &[self.name.as_str().as_bytes(), &self.revision.to_le_bytes(), previous.as_bytes()],
+        );
+        self.last_run = Some(Run { date, message, is_sent: false });
+        Firing { schedule: self.name.clone(), definition: Arc::clone(&self.definition), date, message }
+    }
+}
+
+/// A run whose message the store may not have yet. It is sent even if its schedule is changed or deleted meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Firing {
+    /// The schedule.
+    pub schedule: ScheduleName,
+    /// Its definition when it fired.
+    pub definition: Arc<Definition>,
+    /// When the run was due.
+    pub date: Timestamp,
+    /// The id of the message.
+    pub message: MessageId,
+}
+
+impl Firing {
+    /// Its message, to be stored `now`.
+    #[must_use]
+    pub fn to_message(&self, now: Timestamp, max_age: Duration) -> NewMessage {
+        let Definition { timing, message, .. } = &*self.definition;
+        let schedule =
+            Some(ScheduleOrigin { name: self.schedule.clone(), scheduled_at: timing.format(self.date) });
+        let extras = Extras { keep_reply: message.keep_reply, schedule, ..Extras::default() };
+        message.to_message(self.message, &format!("schedule:{}", self.schedule), extras, now, max_age)
+    }
+}

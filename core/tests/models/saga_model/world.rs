@@ -1,0 +1,348 @@
+//! One saga with its leader, a deposed leader, the store, the participants and an operator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::id::{MessageId, SagaId};
+use hub_core::message::{Status, Template};
+use hub_core::origin::SagaPhase;
+use hub_core::saga::{Definition, Instruction, Observation, Outcome, Resolution, Saga, Step};
+use hub_core::time::Timestamp;
+use uuid::Uuid;
+
+/// The clock moves by this much: first past the timeout, then past the retention.
+const TICK: Duration = Duration::from_secs(60);
+pub(super) const LONG_RETENTION: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Bug {
+    None,
+    KeepsDeadLetter,
+    IgnoresRetention,
+    NoBarrier,
+    IgnoresRestore,
+}
+
+/// What a participant has stored about its step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Row {
+    Missing,
+    Done,
+    Refused,
+    Compensated,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Call {
+    step: usize,
+    is_action: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Message {
+    call: Call,
+    expires_at: Option<Timestamp>,
+    status: Status,
+    outcome: Outcome,
+}
+
+type Store = BTreeMap<MessageId, Message>;
+
+/// What a leader has decided, but not done yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Intent {
+    id: MessageId,
+    message: Message,
+    instruction: Instruction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    Read,
+    Act,
+    DeposedActs,
+    /// The leader dies or is deposed. What it was about to do may still happen, at any time.
+    Crash,
+    Tick,
+    Abort,
+    Retry,
+    Resolve {
+        is_done: bool,
+    },
+    Backup,
+    Restore,
+    Arrive(Call),
+    Message(MessageId, MessageEvent),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MessageEvent {
+    Claim,
+    Accept,
+    Refuse,
+    Expire,
+    NoAnswer,
+    GiveUp,
+    Replay,
+    Delete,
+}
+
+impl Event {
+    pub(super) const fn is_progress(self) -> bool {
+        use MessageEvent::{Accept, Claim, Expire};
+        matches!(self, Self::Read | Self::Act | Self::Message(_, Claim | Accept | Expire))
+    }
+
+    /// Faults are counted, which keeps the model finite.
+    const fn is_fault(self) -> bool {
+        use MessageEvent::{Delete, GiveUp, NoAnswer, Replay};
+        matches!(
+            self,
+            Self::Crash
+                | Self::Tick
+                | Self::Abort
+                | Self::Retry
+                | Self::Backup
+                | Self::Message(_, NoAnswer | GiveUp | Replay | Delete)
+        )
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct World {
+    pub(super) saga: Saga,
+    pub(super) rows: Vec<Row>,
+    /// Calls that the hub has given up on, and that may still arrive.
+    pub(super) late_calls: BTreeSet<Call>,
+    store: Store,
+    leader: Option<Intent>,
+    deposed: Option<Intent>,
+    backup: Option<Arc<(Saga, Store)>>,
+    now: Timestamp,
+    retention: Duration,
+    faults_left: u8,
+    bug: Bug,
+}
+
+impl World {
+    pub(super) fn new(steps: usize, pivot: Option<usize>, retention: Duration, faults: u8, bug: Bug) -> Self {
+        let template = Template::new("a".parse().unwrap(), "b".parse().unwrap(), "t", "1");
+        let step = |index| Step {
+            name: format!("s{index}").parse().unwrap(),
+            action: template.clone(),
+            compensation: pivot.is_none_or(|pivot| index < pivot).then(|| template.clone()),
+            is_pivot: pivot == Some(index),
+        };
+        let definition = Definition {
+            owner: "a".into(),
+            key: None,
+            timeout_s: 60,
+            steps: (0..steps).map(step).collect(),
+            traceparent: None,
+        };
+        let now = Timestamp::EPOCH;
+        Self {
+            saga: Saga::start(SagaId(Uuid::nil()), Arc::new(definition), now),
+            rows: vec![Row::Missing; steps],
+            late_calls: BTreeSet::new(),
+            store: Store::new(),
+            leader: None,
+            deposed: None,
+            backup: None,
+            now,
+            retention,
+            faults_left: faults,
+            bug,
+        }
+    }
+
+    /// The events that may be possible.
+    pub(super) fn events(&self) -> Vec<Event> {
+        use MessageEvent::*;
+        let mut events = vec![if self.leader.is_some() { Event::Act } else { Event::Read }, Event::Tick];
+        events.extend(self.deposed.is_some().then_some(Event::DeposedActs));
+        events.extend(self.backup.is_some().then_some(Event::Restore));
+        if self.saga.ended_at().is_none() {
+            events.extend([Event::Crash, Event::Abort, Event::Backup]);
+        }
+        if self.saga.stuck_reason().is_some() {
+            events.extend([
+                Event::Retry,
+                Event::Resolve { is_done: true },
+                Event::Resolve { is_done: false },
+            ]);
+        }
+        events.extend(self.late_calls.iter().copied().map(Event::Arrive));
+        for (id, message) in &self.store {
+            let possible: &[_] = match message.status {
+                Status::Pending if message.expires_at.is_some_and(|end| end <= self.now) => &[Expire],
+                Status::Pending => &[Claim, GiveUp],
+                Status::Delivering => &[Accept, Refuse, NoAnswer],
+                Status::DeadLetter => &[Replay, Delete],
+                _ => &[Delete],
+            };
+            events.extend(possible.iter().map(|event| Event::Message(*id, *event)));
+        }
+        events.retain(|event| self.faults_left > 0 || !event.is_fault());
+        events
+    }
+
+    /// `None` if the event is not possible, or changes nothing.
+    pub(super) fn after(&self, event: Event) -> Option<Self> {
+        let mut world = self.clone();
+        world.apply(event)?;
+        (world != *self)
+            .then(|| Self { faults_left: world.faults_left - u8::from(event.is_fault()), ..world })
+    }
+
+    fn apply(&mut self, event: Event) -> Option<()> {
+        match event {
+            Event::Read => self.leader = Some(self.intent(self.read()?)),
+            Event::Act => self.leader.take().map(|intent| self.act(intent))?,
+            Event::DeposedActs => self.deposed.take().map(|intent| self.act(intent))?,
+            Event::Crash => {
+                self.deposed = self.leader.take();
+                self.leader = self.saga.is_active().then(|| self.intent(Instruction::Send));
+            }
+            Event::Tick => self.now = self.now.plus(TICK),
+            // After a restore, the operator first checks that the pivot has not happened.
+            Event::Abort
+                if self.saga.was_restored
+                    && self.rows.get(self.saga.definition.pivot()) == Some(&Row::Done) =>
+            {
+                return None;
+            }
+            Event::Abort => self.saga.abort(self.now).ok()?,
+            Event::Retry => {
+                self.withdraw()?;
+                self.saga.retry(self.saga.current.message, self.now).ok()?;
+            }
+            Event::Resolve { is_done } => self.resolve(is_done)?,
+            Event::Backup => self.backup = Some(Arc::new((self.saga.clone(), self.store.clone()))),
+            Event::Restore => {
+                (self.saga, self.store) = Arc::unwrap_or_clone(self.backup.take()?);
+                (self.leader, self.deposed) = (None, None);
+                self.late_calls.clear();
+                if self.bug != Bug::IgnoresRestore {
+                    self.saga.mark_restored(self.now);
+                }
+            }
+            Event::Arrive(call) => {
+                self.late_calls.remove(&call);
+                self.participate(call, true);
+            }
+            Event::Message(id, event) => self.change_message(id, event)?,
+        }
+        Some(())
+    }
+
+    fn read(&self) -> Option<Instruction> {
+        let message = self.store.get(&self.saga.current.message);
+        let observation =
+            message.map(|message| Observation { status: message.status, report: message.outcome.into() });
+        let retention = if self.bug == Bug::IgnoresRetention { Duration::MAX } else { self.retention };
+        match self.saga.instruction(observation, self.now, retention) {
+            Instruction::AwaitEnd
+            | Instruction::AwaitRelease
+            | Instruction::AwaitReplay
+            | Instruction::Stop => None,
+            Instruction::Discard if self.bug == Bug::KeepsDeadLetter => {
+                Some(Instruction::Report(message?.outcome.into()))
+            }
+            instruction => Some(instruction),
+        }
+    }
+
+    fn intent(&self, instruction: Instruction) -> Intent {
+        let current = &self.saga.current;
+        let call = Call { step: current.step, is_action: current.phase == SagaPhase::Action };
+        let message = Message {
+            call,
+            expires_at: self.saga.expires_at(),
+            status: Status::Pending,
+            outcome: Outcome::NotSent,
+        };
+        Intent { id: current.message, message, instruction }
+    }
+
+    fn act(&mut self, Intent { id, message, instruction }: Intent) {
+        match (instruction, self.store.get_mut(&id).map(|stored| &mut stored.status)) {
+            (Instruction::Send, None) => {
+                self.store.insert(id, message);
+            }
+            (Instruction::Cancel, Some(status @ Status::Pending)) => *status = Status::Cancelled,
+            (Instruction::Discard, Some(status @ Status::DeadLetter)) => *status = Status::Discarded,
+            (Instruction::Report(report), _) => {
+                self.saga.advance(id, report, self.now);
+            }
+            _ => {}
+        }
+    }
+
+    /// What the API does before an operator's decision.
+    fn withdraw(&mut self) -> Option<()> {
+        self.act(self.intent(Instruction::Discard));
+        self.act(self.intent(Instruction::Cancel));
+        self.store
+            .get(&self.saga.current.message)
+            .is_none_or(|message| message.status.is_final())
+            .then_some(())
+    }
+
+    /// The operator settles the step at its participant, and says so.
+    fn resolve(&mut self, is_done: bool) -> Option<()> {
+        self.withdraw()?;
+        let current = &self.saga.current;
+        let earlier_are_done = self.rows[..current.step].iter().all(|row| *row == Row::Done);
+        self.rows[current.step] = match (current.phase, self.rows[current.step]) {
+            (SagaPhase::Compensation, _) => Row::Compensated,
+            (_, Row::Missing | Row::Done) if is_done && earlier_are_done => Row::Done,
+            (_, Row::Missing) if !is_done => Row::Refused,
+            _ => return None,
+        };
+        self.saga
+            .resolve(current.message, Resolution { is_done, by: "o".into(), note: "n".into() }, self.now)
+            .ok()
+    }
+
+    fn change_message(&mut self, id: MessageId, event: MessageEvent) -> Option<()> {
+        let mut message = self.store.remove(&id)?;
+        (message.status, message.outcome) = match event {
+            MessageEvent::Claim => (Status::Delivering, Outcome::Failed),
+            MessageEvent::Accept | MessageEvent::Refuse => {
+                if self.participate(message.call, event == MessageEvent::Accept) {
+                    (Status::Delivered, Outcome::Delivered)
+                } else {
+                    (Status::DeadLetter, Outcome::Rejected)
+                }
+            }
+            MessageEvent::NoAnswer => {
+                self.late_calls.insert(message.call);
+                (Status::Pending, Outcome::Failed)
+            }
+            MessageEvent::Expire => (Status::Expired, message.outcome),
+            MessageEvent::GiveUp => (Status::DeadLetter, message.outcome),
+            MessageEvent::Replay if message.outcome == Outcome::Rejected => {
+                (Status::Pending, Outcome::Failed)
+            }
+            MessageEvent::Replay => (Status::Pending, message.outcome),
+            MessageEvent::Delete => return (id.time().plus(self.retention) <= self.now).then_some(()),
+        };
+        self.store.insert(id, message);
+        Some(())
+    }
+
+    /// The table of a participant. Returns whether it responds with success.
+    fn participate(&mut self, call: Call, is_willing: bool) -> bool {
+        let row = &mut self.rows[call.step];
+        *row = match (call.is_action, *row) {
+            (true, Row::Missing) if is_willing => Row::Done,
+            (true, Row::Missing) => Row::Refused,
+            (false, Row::Missing) if self.bug == Bug::NoBarrier => Row::Missing,
+            (false, Row::Missing | Row::Done) => Row::Compensated,
+            (_, row) => row,
+        };
+        !call.is_action || *row == Row::Done
+    }
+}

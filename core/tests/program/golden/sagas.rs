@@ -1,0 +1,89 @@
+//! Sagas: since version 0.3.
+
+use std::sync::Arc;
+
+use hub_core::control::{ArchiveRow, Command, Reply, SagaCommand, saga_from_bytes};
+use hub_core::id::SagaId;
+use hub_core::message::{Fingerprint, Template};
+use hub_core::saga::{Definition, Outcome, Refused, Report, Resolution, Saga, Status, Step};
+use uuid::Uuid;
+
+use super::{at, check_snapshot, golden, name};
+
+pub(super) fn template() -> Template {
+    Template {
+        metadata: Some(r#"{"correlation_id":"c"}"#.into()),
+        correlation_id: Some("c".into()),
+        max_retries: Some(3),
+        ordering_key: Some("key".into()),
+        ttl_s: Some(60),
+        keep_reply: true,
+        ..Template::new("shop".parse().unwrap(), name(), "charge", "[1]")
+    }
+}
+
+fn saga() -> Saga {
+    let step = |name: &str, is_pivot: bool| Step {
+        name: name.parse().unwrap(),
+        action: template(),
+        compensation: (!is_pivot).then(template),
+        is_pivot,
+    };
+    let definition = Definition {
+        owner: "shop".into(),
+        key: Some(("order-7".into(), Fingerprint([7; 16]))),
+        timeout_s: 300,
+        steps: vec![step("pay", false), step("ship", true)],
+        traceparent: Some("trace".into()),
+    };
+    Saga::start(SagaId(Uuid::from_u128(9)), Arc::new(definition), at(7))
+}
+
+fn report() -> Report {
+    Report { outcome: Outcome::Rejected, reply: Some("2".into()), error: Some("target answered 422".into()) }
+}
+
+fn resolution() -> Resolution {
+    Resolution { is_done: true, by: "ops".into(), note: "by hand".into() }
+}
+
+pub(super) fn commands() -> Vec<(&'static str, Command)> {
+    let Saga { id, definition, current, .. } = saga();
+    let message = current.message;
+    let commands = [
+        ("saga_start", SagaCommand::Start { id, definition }),
+        ("saga_abort", SagaCommand::Abort { id }),
+        ("saga_advance", SagaCommand::Advance { id, message, report: report() }),
+        ("saga_retry", SagaCommand::Retry { id, message }),
+        ("saga_mark_restored", SagaCommand::MarkRestored),
+        ("saga_resolve", SagaCommand::Resolve { id, message, resolution: resolution() }),
+        ("saga_forget", SagaCommand::Forget { ids: vec![id] }),
+    ];
+    commands.map(|(name, command)| (name, Command::Saga(command))).into()
+}
+
+pub(super) fn replies() -> Vec<(&'static str, Reply)> {
+    vec![
+        ("reply_saga", Reply::Saga(Arc::new(saga()))),
+        ("refused_saga_not_pivot", Reply::Refused(Refused::NotPivot.into())),
+    ]
+}
+
+#[test]
+fn snapshots_with_sagas_are_read() {
+    let machine = check_snapshot("snapshot_sagas", commands().into_iter().map(|(_, command)| command));
+    assert_eq!(machine.state().sagas.get(saga().id).unwrap().status(), Status::Stuck);
+}
+
+#[test]
+fn archived_sagas_are_read_and_found_by_their_keys() {
+    let mut saga = saga();
+    for _ in 0..2 {
+        saga.advance(saga.current.message, report(), at(8));
+    }
+    saga.resolve(saga.current.message, resolution(), at(9)).unwrap();
+    let rows = ArchiveRow::for_saga(&saga);
+    assert_eq!(saga_from_bytes(golden("archived_saga", || rows[0].record.clone()).into()).unwrap(), saga);
+    let key_row = [rows[1].id.as_bytes(), rows[1].record.as_slice()].concat();
+    assert_eq!(golden("archived_saga_key", || key_row.clone()), key_row);
+}

@@ -1,0 +1,73 @@
+//! Where a message comes from that the hub sends by itself: a step of a saga, or a run of a schedule.
+//!
+//! Stores keep these types as JSON under a checksum, so do not reorder their fields.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::id::{SagaId, ScheduleName, StepName};
+
+/// Whether a message does a step of a saga, or undoes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum SagaPhase {
+    /// It does the step.
+    Action,
+    /// It undoes the step.
+    Compensation,
+}
+
+impl SagaPhase {
+    /// Its name in JSON.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Action => "action",
+            Self::Compensation => "compensation",
+        }
+    }
+}
+
+/// The step of a saga that a message belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SagaOrigin {
+    /// The saga.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: SagaId,
+    /// The name of the step.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub step: StepName,
+    /// Whether the message does the step, or undoes it.
+    pub phase: SagaPhase,
+}
+
+/// What a participant learns about a saga.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SagaContext {
+    /// The saga.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
+    pub id: SagaId,
+    /// The name of the step. Recognise a repeat by saga and step: an operator's retry has a new message id.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub step: StepName,
+    /// Whether to do the step, or to undo it.
+    pub phase: SagaPhase,
+    /// The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4 KiB.
+    #[cfg_attr(feature = "openapi", schema(value_type = Object))]
+    pub replies: Box<RawValue>,
+}
+
+/// The run of a schedule that has sent a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ScheduleOrigin {
+    /// The schedule.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub name: ScheduleName,
+    /// When the run was due, in the schedule's time zone.
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub scheduled_at: String,
+}

@@ -1,0 +1,171 @@
+//! What the drivers of sagas and schedules share. They run on the leader of `control`, with one task for each entry of a table.
+//!
+//! A task works from the entry as it was when the task began, and ends with a proposal that changes it. Tasks are aborted at any
+//! point, so all their steps are idempotent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hub_core::backoff::Backoff;
+use hub_core::control::{Command, Refusal, Reply, State};
+use hub_core::id::{RequestId, ServiceName};
+use hub_core::message::NewMessage;
+use hub_core::port::{
+    AcceptMode, AcceptRefusal, Accepted, Clock, ConsumerQueue, MessageStore, ProposeError, ReadError,
+    Replicator, StoreError, Submitted,
+};
+use hub_core::reloadable::Reloadable;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use tokio::task::{AbortHandle, JoinSet};
+use uuid::Uuid;
+
+use super::Registry;
+
+/// Time limit for one call to the store or to the control group.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// Why a step has to be repeated.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StepError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// The ports and settings of a driver.
+#[derive(Clone)]
+pub struct Ports {
+    /// The control state.
+    pub registry: Registry,
+    /// Proposes commands, and names the leader.
+    pub control: Arc<dyn Replicator<Command, Reply>>,
+    /// The messages.
+    pub store: Arc<dyn MessageStore>,
+    /// Their states.
+    pub queue: Arc<dyn ConsumerQueue>,
+    /// The age at which a message becomes a dead letter, unless its target says otherwise.
+    pub max_age: Reloadable<Duration>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+}
+
+impl Ports {
+    pub(super) fn deadline(&self) -> Instant {
+        self.clock.instant() + CALL_TIMEOUT
+    }
+
+    pub(super) fn max_age(&self, target: &ServiceName) -> Duration {
+        self.registry.borrow().max_age(target).unwrap_or_else(|| *self.max_age.get())
+    }
+
+    /// Proposes a command whose repeats have no effect, so that it needs no request id.
+    pub(super) async fn propose(&self, command: Command) -> Result<(), StepError> {
+        let proposal = Submitted { request: RequestId(Uuid::nil()), command };
+        match self.control.propose(proposal, self.deadline()).await?.reply {
+            Reply::Refused(refusal) => Err(refusal.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Stores a message with a derived id. That succeeds, too, if the store has it already.
+    pub(super) async fn send(
+        &self,
+        message: NewMessage,
+        mode: AcceptMode,
+        deadline: Instant,
+    ) -> Result<Result<Accepted, AcceptRefusal>, StoreError> {
+        let result = self.store.accept(vec![message], mode, deadline).await?.pop();
+        result.ok_or_else(|| StoreError::Unknown("the store gave no result".into()))
+    }
+
+    /// Runs `work` whenever this node leads and the state is not paused. Returns when the node ends.
+    pub(super) async fn while_leading<F: Future>(&self, is_paused: fn(&State) -> bool, work: impl Fn() -> F) {
+        let mut registry = self.registry.clone();
+        while registry.wait_for(|state| !is_paused(state)).await.is_ok() {
+            let leadership = self.control.leadership();
+            let lead = async {
+                // A deposed leader may not know it yet.
+                retry("confirm the leadership", || async {
+                    Ok(self.control.read_barrier(self.deadline()).await?)
+                })
+                .await;
+                work().await;
+            };
+            tokio::select! {
+                biased;
+                has_ended = async { registry.wait_for(is_paused).await.is_err() } => if has_ended { return },
+                _ = self.control.leadership_changed(leadership) => {}
+                () = lead, if leadership.ready => return,
+            }
+        }
+    }
+
+    /// Keeps one task for each entry of a table, and replaces it when the entry changes. Returns when the node ends.
+    pub(super) async fn for_each_entry<K, V, F>(
+        &self,
+        table: fn(&State) -> &OrdMap<K, Arc<V>>,
+        task: impl Fn(Arc<V>) -> F,
+    ) where
+        K: Ord + Clone,
+        V: Eq,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut registry = self.registry.clone();
+        let mut seen = OrdMap::new();
+        let mut tasks = JoinSet::new();
+        let mut handles: BTreeMap<K, AbortHandle> = BTreeMap::new();
+        loop {
+            let current = table(&registry.borrow_and_update()).clone();
+            for change in seen.diff(&current) {
+                let outdated = match change {
+                    DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
+                        handles.insert(key.clone(), tasks.spawn(task(Arc::clone(entry))))
+                    }
+                    DiffItem::Remove(key, _) => handles.remove(key),
+                };
+                outdated.inspect(AbortHandle::abort);
+            }
+            seen = current;
+            tokio::select! {
+                changed = registry.changed() => if changed.is_err() { return },
+                Some(ended) = tasks.join_next() => if let Err(error) = ended && error.is_panic() {
+                    std::panic::resume_unwind(error.into_panic());
+                },
+            }
+        }
+    }
+
+    /// Calls `on_change` with each new state and the one before it. Returns when the node ends.
+    pub(super) async fn for_each_change(&self, on_change: impl Fn(&State, &State)) {
+        let mut registry = self.registry.clone();
+        let mut seen = registry.borrow_and_update().clone();
+        while registry.changed().await.is_ok() {
+            let current = registry.borrow_and_update().clone();
+            on_change(&seen, &current);
+            seen = current;
+        }
+    }
+}
+
+/// Repeats a step until it succeeds. The node's checks report a store or a group that is down.
+pub(super) async fn retry<T, F: Future<Output = Result<T, StepError>>>(
+    step: &str,
+    mut attempt: impl FnMut() -> F,
+) -> T {
+    let mut backoff = RETRY_BACKOFF;
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(error) => tracing::debug!(%error, "could not {step}; trying again"),
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}

@@ -1,0 +1,110 @@
+//! For tests of the drivers: the real control machine and the real embedded store, with a clock that the test moves.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hub_core::control::{Command, Formats, State};
+use hub_core::id::NodeId;
+use hub_core::message::{Filter, Record};
+use hub_core::port::{BacklogLimits, Clock, MessageStore};
+use hub_core::time::{Moment, Timestamp};
+use hub_storage::suite::ManualClock;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::driver::Ports;
+use super::embedded_store::EmbeddedStore;
+use super::fake_control::FakeControl;
+use crate::lifecycle::{ShutdownTokens, Worker};
+
+pub(super) const DAY: Duration = Duration::from_secs(86_400);
+
+/// The clock of a cluster whose time is a day ahead of the date.
+struct DayAhead(Arc<ManualClock>);
+
+impl Clock for DayAhead {
+    fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    fn moment(&self) -> Moment {
+        Moment { time: self.now(), date: self.wall() }
+    }
+
+    fn wall(&self) -> Timestamp {
+        self.now().minus(DAY)
+    }
+
+    fn instant(&self) -> Instant {
+        self.0.instant()
+    }
+
+    fn since_boot(&self) -> Duration {
+        self.0.since_boot()
+    }
+}
+
+pub(super) struct DriverHarness {
+    workers: JoinSet<()>,
+    pub(super) ports: Ports,
+    pub(super) control: Arc<FakeControl>,
+    pub(super) embedded: EmbeddedStore,
+}
+
+impl DriverHarness {
+    pub(super) async fn new(backlog: BacklogLimits) -> Self {
+        let embedded = EmbeddedStore::open(backlog).await;
+        let control = FakeControl::new(NodeId(1), &embedded.clock);
+        control.apply(Command::FinishUpgrade(Formats::NEWEST));
+        let ports = Ports {
+            registry: control.state.subscribe(),
+            control: control.clone(),
+            store: embedded.store.clone(),
+            queue: embedded.store.clone(),
+            max_age: DAY.into(),
+            clock: Arc::new(DayAhead(embedded.clock.clone())),
+        };
+        Self { workers: JoinSet::new(), ports, control, embedded }
+    }
+
+    pub(super) fn spawn(&mut self, worker: impl Worker) {
+        self.workers.spawn(
+            worker.run(ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() }),
+        );
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.control.state.borrow().clone()
+    }
+
+    /// Begins a new term, in which the driver starts from the control state alone.
+    pub(super) fn elect(&self) {
+        self.control.leadership.send_modify(|leadership| leadership.term += 1);
+    }
+
+    /// All messages, oldest first.
+    pub(super) async fn messages(&self) -> Vec<Record> {
+        self.embedded
+            .store
+            .list(&Filter::default(), None, 500)
+            .await
+            .unwrap()
+            .items
+            .into_iter()
+            .rev()
+            .collect()
+    }
+}
+
+/// Polls until the check has a result.
+pub(super) async fn eventually<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let polling = async {
+        loop {
+            match check().await {
+                Some(result) => return result,
+                None => tokio::time::sleep(Duration::from_millis(5)).await,
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), polling).await.unwrap()
+}

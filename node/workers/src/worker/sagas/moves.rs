@@ -1,0 +1,134 @@
+//! Carries out the current move of a saga: sends its message, watches it, and reports its end.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hub_core::control::{Command, SagaCommand};
+use hub_core::id::MessageId;
+use hub_core::message::Status;
+use hub_core::port::{AcceptMode, Consistency, StoreError};
+use hub_core::reloadable::Reloadable;
+use hub_core::saga::{Instruction, Observation, Outcome, Report, Saga};
+use tokio::sync::Semaphore;
+
+use crate::failpoint;
+use crate::worker::driver::{Ports, RETRY_BACKOFF, StepError};
+use crate::worker::watcher::{Until, Watcher};
+
+/// Most calls to the store at a time. A new leader has work for every open saga, and must not crowd out the senders.
+const MAX_CONCURRENT_CALLS: usize = 256;
+
+pub(super) struct MoveRunner {
+    ports: Ports,
+    watcher: Arc<Watcher>,
+    retention: Reloadable<Duration>,
+    calls: Semaphore,
+}
+
+impl MoveRunner {
+    pub(super) fn new(ports: Ports, watcher: Arc<Watcher>, retention: Reloadable<Duration>) -> Self {
+        Self { ports, watcher, retention, calls: Semaphore::new(MAX_CONCURRENT_CALLS) }
+    }
+
+    pub(super) async fn run(self: Arc<Self>, saga: Arc<Saga>) {
+        // Most moves are new, so the first instruction needs no read.
+        let mut first = saga.is_active().then_some(Instruction::Send);
+        let mut backoff = RETRY_BACKOFF;
+        while let Err(error) = self.follow(&saga, first.take()).await {
+            tracing::debug!(saga = %saga.id, %error, "could not drive a saga; trying again");
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Follows the saga's instructions until the move is over.
+    async fn follow(&self, saga: &Saga, mut next: Option<Instruction>) -> Result<(), StepError> {
+        let Ports { store, .. } = &self.ports;
+        let message = saga.current.message;
+        let mut release_poll = RETRY_BACKOFF;
+        loop {
+            let instruction = match next.take() {
+                Some(instruction) => instruction,
+                None => self.read_instruction(saga).await?,
+            };
+            match instruction {
+                Instruction::Send => next = self.send(saga).await?,
+                Instruction::AwaitEnd => self.watcher.wait(message, Until::EndedOrMissing).await,
+                Instruction::AwaitReplay => self.watcher.wait(message, Until::NoDeadLetter).await,
+                Instruction::AwaitRelease => tokio::time::sleep(release_poll.next_delay()).await,
+                // If a claim or a replay came first, the next read shows it.
+                Instruction::Cancel => {
+                    self.limited(|deadline| store.cancel(message, deadline)).await?;
+                }
+                Instruction::Discard => {
+                    self.limited(|deadline| store.discard(message, deadline)).await?;
+                    failpoint::hit("saga_discarded");
+                }
+                Instruction::Report(report) => {
+                    failpoint::hit("saga_observed");
+                    return self
+                        .ports
+                        .propose(Command::Saga(SagaCommand::Advance { id: saga.id, message, report }))
+                        .await;
+                }
+                Instruction::Stop => return Ok(()),
+            }
+        }
+    }
+
+    /// Returns the next instruction if that is known without a read.
+    async fn send(&self, saga: &Saga) -> Result<Option<Instruction>, StoreError> {
+        let ports = &self.ports;
+        let message =
+            saga.step().and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.action.target)));
+        let message = message
+            .ok_or_else(|| StoreError::Corrupt(format!("saga {} has a move without a step", saga.id)))?;
+        failpoint::hit("saga_moved");
+        let result = self.limited(|deadline| ports.send(message, AcceptMode::Always, deadline)).await?;
+        failpoint::hit("saga_sent");
+        Ok(match result {
+            Ok(_) => (!saga.is_aborting()).then_some(Instruction::AwaitEnd),
+            Err(refusal) => Some(Instruction::Report(Report {
+                error: Some(refusal.to_string().into()),
+                ..Outcome::Failed.into()
+            })),
+        })
+    }
+
+    async fn read_instruction(&self, saga: &Saga) -> Result<Instruction, StepError> {
+        let Ports { registry, control, clock, .. } = &self.ports;
+        let message = self.limited(|deadline| self.observe(saga.current.message, deadline)).await?;
+        let instruction = saga.instruction(message, clock.now(), *self.retention.get());
+        if instruction == Instruction::Send {
+            // The message is missing. Another leader may have finished this move long ago.
+            control.read_barrier(self.ports.deadline()).await?;
+            if registry.borrow().sagas.get(saga.id).is_none_or(|current| **current != *saga) {
+                return Ok(Instruction::Stop);
+            }
+        }
+        Ok(instruction)
+    }
+
+    async fn observe(&self, id: MessageId, deadline: Instant) -> Result<Option<Observation>, StoreError> {
+        let Ports { store, queue, .. } = &self.ports;
+        // The usual end is final, so it needs no read barrier.
+        let local = store.get(id, Consistency::Stale, deadline).await?;
+        if let Some(record) = local.filter(|record| record.status == Status::Delivered) {
+            return Ok(Some(Observation::new(&record, false)));
+        }
+        let Some(record) = store.get(id, Consistency::Linearizable, deadline).await? else { return Ok(None) };
+        let summary = queue.statuses(&[id], Consistency::Stale, deadline).await?.pop().flatten();
+        Ok(Some(Observation::new(&record, summary.is_none_or(|summary| summary.has_unanswered_attempt))))
+    }
+
+    /// Calls the store when it is this task's turn. The wait counts towards the deadline, so no call acts on an old decision.
+    async fn limited<T, F: Future<Output = Result<T, StoreError>>>(
+        &self,
+        call: impl FnOnce(Instant) -> F,
+    ) -> Result<T, StoreError> {
+        let deadline = self.ports.deadline();
+        let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline.into(), self.calls.acquire()).await else {
+            return Err(StoreError::Overloaded);
+        };
+        call(deadline).await
+    }
+}

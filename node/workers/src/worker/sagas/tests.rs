@@ -1,0 +1,276 @@
+//! The driver against the real store. The test is the participant, and pulls its messages.
+
+use std::sync::atomic::Ordering;
+
+use hub_core::control::TransactionCommand;
+use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
+use hub_core::id::{MessageId, SagaId};
+use hub_core::message::{self, Fingerprint, Template};
+use hub_core::port::{
+    BacklogLimits, Claimed, Consistency, ConsumerQueue, MessageStore, RetentionCutoff, Take,
+};
+use hub_core::saga::{Cause, Definition, Saga, Status, Step};
+use hub_storage::sqlite;
+
+use super::*;
+use crate::worker::driver_harness::{DAY, DriverHarness, eventually};
+use crate::worker::embedded_store::Fault;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(100);
+
+/// A saga with the steps `a` and `b`, both with a compensation. Its target's backlog is always full.
+struct Fixture {
+    harness: DriverHarness,
+    id: SagaId,
+    retention: Duration,
+}
+
+impl Fixture {
+    async fn start(retention: Duration) -> Self {
+        let mut harness = DriverHarness::new(BacklogLimits { count: 0, ..BacklogLimits::NONE }).await;
+        let ports = harness.ports.clone();
+        let (watcher, poller) = Watcher::new(ports.queue.clone(), ports.clock.clone());
+        let archive = harness.embedded.store.clone();
+        harness.spawn(poller);
+        harness.spawn(
+            SagaDriver::new(ports, archive, watcher, retention.into(), &prometheus::Registry::new()).unwrap(),
+        );
+
+        let template =
+            |kind: String| Template::new("shop".parse().unwrap(), "stock".parse().unwrap(), &kind, "1");
+        let step = |name: &str| Step {
+            name: name.parse().unwrap(),
+            action: template(format!("do {name}")),
+            compensation: Some(template(format!("undo {name}"))),
+            is_pivot: false,
+        };
+        let definition = Arc::new(Definition {
+            owner: "shop".into(),
+            key: Some(("key".into(), Fingerprint([1; 16]))),
+            timeout_s: TIMEOUT.as_secs() as u32,
+            steps: vec![step("a"), step("b")],
+            traceparent: None,
+        });
+        let id = SagaId(message::derived_id(harness.ports.clock.now(), &[]).0);
+        harness.control.apply(Command::Saga(SagaCommand::Start { id, definition }));
+        Self { harness, id, retention }
+    }
+
+    fn store(&self) -> &sqlite::Store {
+        &self.harness.embedded.store
+    }
+
+    fn deadline(&self) -> std::time::Instant {
+        self.harness.embedded.deadline()
+    }
+
+    fn saga(&self) -> Arc<Saga> {
+        self.harness.state().sagas.get(self.id).unwrap().clone()
+    }
+
+    async fn reaches(&self, status: Status) -> Arc<Saga> {
+        eventually(async || Some(self.saga()).filter(|saga| saga.status() == status)).await
+    }
+
+    async fn status(&self, id: MessageId) -> Option<message::Status> {
+        Some(self.store().get(id, Consistency::Stale, self.deadline()).await.unwrap()?.status)
+    }
+
+    /// Waits until the action of `b` is stored.
+    async fn second_action(&self) -> MessageId {
+        let id = eventually(async || Some(self.saga()).filter(|saga| saga.current.step == 1))
+            .await
+            .current
+            .message;
+        eventually(async || self.status(id).await.map(|_| id)).await
+    }
+
+    async fn receive(&self, expected: &str) -> Claimed {
+        let take = Take { target: "stock".parse().unwrap(), count: 1, max_bytes: u64::MAX, lease: LEASE };
+        let leased =
+            eventually(async || self.store().take(take.clone(), self.deadline()).await.unwrap().pop()).await;
+        assert_eq!(&*leased.message.message_type, expected);
+        leased
+    }
+
+    async fn ack(&self, leased: &Claimed, reply: &str) {
+        self.store()
+            .ack(vec![Ack { message: leased.message.id, reply: Some(reply.into()) }], self.deadline())
+            .await
+            .unwrap();
+    }
+
+    async fn process(&self, expected: &str) {
+        self.ack(&self.receive(expected).await, "").await;
+    }
+
+    async fn reject(&self, expected: &str) -> MessageId {
+        let Claimed { claim, message, .. } = self.receive(expected).await;
+        let settlement = Settlement::without_attempt(claim, SettleOutcome::Dead(DeadReason::Rejected));
+        assert_eq!(self.store().settle_leases(vec![settlement], self.deadline()).await.unwrap(), [true]);
+        message.id
+    }
+
+    async fn pass(&self, time: Duration) {
+        self.harness.embedded.clock.advance(time);
+        for _ in 0..2 {
+            self.store().sweep(&|_| true, self.retention, 100, self.deadline()).await.unwrap();
+        }
+    }
+
+    fn set_paused(&self, paused: bool) {
+        let command =
+            if paused { TransactionCommand::Pause { by: "ops".into() } } else { TransactionCommand::Resume };
+        self.harness.control.apply(Command::Transaction(command));
+    }
+}
+
+#[tokio::test]
+async fn a_later_step_gets_replies_of_up_to_4_kib() {
+    let longest = "1".repeat(4_096);
+    for (reply, expected) in
+        [("ok", r#""ok""#), ("", "null"), (&longest, &longest), (&"1".repeat(4_097), "null")]
+    {
+        let fixture = Fixture::start(DAY).await;
+        fixture.ack(&fixture.receive("do a").await, reply).await;
+        assert_eq!(
+            fixture.receive("do b").await.message.saga().unwrap().replies,
+            format!(r#"{{"a":{expected}}}"#)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_action_is_discarded_before_the_first_compensation() {
+    let fixture = Fixture::start(DAY).await;
+    fixture.process("do a").await;
+    let action = fixture.reject("do b").await;
+    fixture.reaches(Status::Compensating).await;
+    assert_eq!(fixture.status(action).await, Some(message::Status::Discarded));
+    fixture.process("undo b").await;
+    fixture.process("undo a").await;
+    assert_eq!(fixture.reaches(Status::Compensated).await.cause, Some(Cause::Rejected));
+}
+
+#[tokio::test]
+async fn a_replay_that_comes_before_the_discard_lets_the_saga_go_on() {
+    let fixture = Fixture::start(DAY).await;
+    let log = &fixture.harness.embedded.log;
+    log.set_faults(|command| matches!(command, sqlite::Command::Discard(_)).then_some(Fault::Crash));
+    let action = fixture.reject("do a").await;
+    log.crashed.notified().await;
+    fixture.store().replay(action, fixture.deadline()).await.unwrap();
+    fixture.harness.elect();
+    fixture.process("do a").await;
+    fixture.process("do b").await;
+    fixture.reaches(Status::Completed).await;
+}
+
+#[tokio::test]
+async fn after_a_timeout_an_action_that_never_arrived_is_compensated_only_with_a_short_retention() {
+    for (retention, first) in [(DAY, "undo a"), (Duration::from_secs(1), "undo b")] {
+        let fixture = Fixture::start(retention).await;
+        fixture.process("do a").await;
+        fixture.second_action().await;
+        fixture.pass(TIMEOUT).await;
+        fixture.receive(first).await;
+        assert_eq!(fixture.saga().cause, Some(Cause::Timeout));
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_waits_for_a_lease_and_then_compensates_its_step() {
+    let fixture = Fixture::start(DAY).await;
+    let leased = fixture.receive("do a").await;
+    fixture.pass(TIMEOUT).await;
+    assert_eq!(fixture.status(leased.message.id).await, Some(message::Status::Delivering));
+    fixture.pass(LEASE).await;
+    fixture.receive("undo a").await;
+}
+
+#[tokio::test]
+async fn an_abort_cancels_the_action_as_soon_as_nobody_holds_it() {
+    let fixture = Fixture::start(DAY).await;
+    let Claimed { claim, message, .. } = fixture.receive("do a").await;
+    fixture.harness.control.apply(Command::Saga(SagaCommand::Abort { id: fixture.id }));
+    let retry = SettleOutcome::RetryAt { at: claim.lease_end, counted: true };
+    fixture
+        .store()
+        .settle_leases(vec![Settlement::without_attempt(claim, retry)], fixture.deadline())
+        .await
+        .unwrap();
+    fixture.receive("undo a").await;
+    assert_eq!(fixture.status(message.id).await, Some(message::Status::Cancelled));
+}
+
+#[tokio::test]
+async fn a_message_that_is_deleted_during_a_pause_is_sent_again_with_the_same_id() {
+    let fixture = Fixture::start(Duration::from_secs(1)).await;
+    let first = fixture.receive("do a").await;
+    fixture.set_paused(true);
+    fixture.ack(&first, "").await;
+    fixture.pass(Duration::from_secs(2)).await;
+    assert_eq!(fixture.status(first.message.id).await, None);
+    fixture.set_paused(false);
+    assert_eq!(fixture.receive("do a").await.message, first.message);
+}
+
+#[tokio::test]
+async fn a_stuck_saga_goes_on_when_its_dead_letter_is_replayed() {
+    let fixture = Fixture::start(DAY).await;
+    fixture.reject("do a").await;
+    let compensation = fixture.reject("undo a").await;
+    fixture.reaches(Status::Stuck).await;
+    fixture.store().replay(compensation, fixture.deadline()).await.unwrap();
+    fixture.process("undo a").await;
+    fixture.reaches(Status::Compensated).await;
+}
+
+#[tokio::test]
+async fn a_stuck_saga_whose_dead_letter_is_deleted_sends_nothing_until_it_is_retried() {
+    let fixture = Fixture::start(DAY).await;
+    fixture.reject("do a").await;
+    let message = fixture.reject("undo a").await;
+    let stuck = fixture.reaches(Status::Stuck).await;
+    let cutoff = RetentionCutoff::UpTo("stock".parse().unwrap(), message);
+    fixture.store().drop_dead_letters(cutoff, 10, fixture.deadline()).await.unwrap();
+
+    // A new leader finds nothing to do.
+    let ports = fixture.harness.ports.clone();
+    let (watcher, _) = Watcher::new(ports.queue.clone(), ports.clock.clone());
+    Arc::new(MoveRunner::new(ports, watcher, DAY.into())).run(stuck.clone()).await;
+    assert_eq!((fixture.status(message).await, fixture.saga()), (None, stuck));
+
+    fixture.harness.control.apply(Command::Saga(SagaCommand::Retry { id: fixture.id, message }));
+    assert_ne!(fixture.receive("undo a").await.message.id, message);
+}
+
+#[tokio::test]
+async fn a_saga_is_forgotten_only_once_the_archive_has_it() {
+    let fixture = Fixture::start(DAY).await;
+    let DriverHarness { embedded, control, .. } = &fixture.harness;
+    fixture.process("do a").await;
+    fixture.process("do b").await;
+    let ended = fixture.reaches(Status::Completed).await;
+    embedded.log.set_faults(|command| matches!(command, sqlite::Command::Archive(_)).then_some(Fault::Crash));
+    embedded.clock.advance(RETENTION);
+    embedded.log.crashed.notified().await;
+    assert_eq!(fixture.saga(), ended);
+
+    // The next leader writes the rows, but fails before the saga is forgotten.
+    embedded.log.set_faults(|_| None);
+    control.fails.store(true, Ordering::SeqCst);
+    fixture.harness.elect();
+    eventually(async || fixture.harness.state().sagas.ended().is_empty().then_some(())).await;
+    assert!(!control.fails.load(Ordering::SeqCst));
+    assert_eq!(
+        fixture.store().archived_saga_by_key("shop", "key", fixture.deadline()).await.unwrap().as_ref(),
+        Some(&*ended)
+    );
+    assert_eq!(
+        fixture.store().archived_by_key("shop", "key", fixture.deadline()).await.unwrap(),
+        None,
+        "a transaction's key"
+    );
+}

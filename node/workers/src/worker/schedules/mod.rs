@@ -1,0 +1,131 @@
+//! Drives schedules on the leader of `control`: records each run when it is due, and sends what is recorded.
+
+mod metrics;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hub_core::control::{Command, ScheduleCommand};
+use hub_core::delivery::DeadReason;
+use hub_core::message::Status;
+use hub_core::port::{AcceptMode, BACKLOG_FULL_ERROR, Consistency, StoreError};
+use hub_core::schedule::{Due, Firing, Overlap, Schedule, Skip, SkipReason, Timetable};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use self::metrics::Metrics;
+use super::dead_letter_log::{self, DeadLetterEvent};
+use super::driver::{Ports, StepError, retry};
+use crate::failpoint;
+use crate::lifecycle::{ShutdownTokens, Worker};
+
+/// A timer reads the date again after this long, because the date can be corrected meanwhile.
+const MAX_SLEEP: Duration = Duration::from_secs(10);
+
+/// Drives schedules while this node leads.
+pub struct ScheduleDriver {
+    ports: Arc<Ports>,
+    metrics: Metrics,
+}
+
+impl ScheduleDriver {
+    /// Creates the driver.
+    ///
+    /// # Errors
+    /// Its metrics are registered already.
+    pub fn new(ports: Ports, registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
+        Ok(Self { metrics: Metrics::register(registry, ports.registry.clone())?, ports: Arc::new(ports) })
+    }
+
+    async fn lead(&self, tokens: &ShutdownTokens) {
+        let ports = &self.ports;
+        let (dead, dead_letters) = unbounded_channel();
+        tokio::select! {
+            biased;
+            () = ports.for_each_change(|before, after| self.metrics.record_changes(before, after)) => {}
+            () = ports.for_each_entry(|state| &state.schedules, |schedule| run_timer(Arc::clone(ports), schedule)) => {}
+            () = ports.for_each_entry(|state| &state.firings, |firing| send(Arc::clone(ports), firing, dead.clone())) => {}
+            () = dead_letter_log::log(dead_letters, tokens.soft.clone()) => {}
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for ScheduleDriver {
+    /// Runs until `tokens.soft` is cancelled. The next leader sends what is recorded.
+    async fn run(self, tokens: ShutdownTokens) {
+        let leading = self.ports.while_leading(|state| state.restore_hold.is_some(), || self.lead(&tokens));
+        tokens.soft.run_until_cancelled(leading).await;
+    }
+}
+
+async fn run_timer(ports: Arc<Ports>, schedule: Arc<Schedule>) {
+    if !schedule.is_ready() {
+        return;
+    }
+    match schedule.definition.timing.timetable() {
+        Ok(timetable) => {
+            retry("record the run of a schedule", || record_next_run(&ports, &schedule, &timetable)).await
+        }
+        Err(errors) => {
+            tracing::error!(schedule = %schedule.name, ?errors, "a schedule does not fire while this node leads: upgrade the node")
+        }
+    }
+}
+
+/// Waits until the next run is due, and records it as fired or skipped.
+async fn record_next_run(ports: &Ports, schedule: &Schedule, timetable: &Timetable) -> Result<(), StepError> {
+    let (date, skip_reason) = loop {
+        let now = ports.clock.moment().date;
+        match timetable.due(schedule.cursor, now, schedule.definition.catch_up) {
+            Due::Later(date) => tokio::time::sleep(date.since(now).min(MAX_SLEEP)).await,
+            Due::Now(date) => break (date, must_skip(ports, schedule).await?.then_some(SkipReason::Overlap)),
+            Due::Missed(date) => break (date, Some(SkipReason::Missed)),
+        }
+    };
+    let (name, revision) = (schedule.name.clone(), schedule.revision);
+    let command = match skip_reason {
+        Some(reason) => ScheduleCommand::Skip { name, revision, skip: Skip { date, reason } },
+        None => ScheduleCommand::Fire { name, revision, date },
+    };
+    ports.propose(Command::Schedule(command)).await
+}
+
+/// Whether runs may not overlap, and the last message is open.
+async fn must_skip(ports: &Ports, schedule: &Schedule) -> Result<bool, StoreError> {
+    let Some(run) = schedule.last_run.filter(|_| schedule.definition.overlap == Overlap::Skip) else {
+        return Ok(false);
+    };
+    let summaries = ports.queue.statuses(&[run.message], Consistency::Linearizable, ports.deadline()).await?;
+    Ok(summaries.iter().flatten().any(|summary| summary.status.is_open()))
+}
+
+async fn send(ports: Arc<Ports>, firing: Arc<Firing>, dead: UnboundedSender<DeadLetterEvent>) {
+    let target = &firing.definition.message.target;
+    let store = || async {
+        let message = firing.to_message(ports.clock.now(), ports.max_age(target));
+        Ok(ports.send(message, AcceptMode::DeadLetterIfFull, ports.deadline()).await?)
+    };
+    failpoint::hit("schedule_fired");
+    match retry("send the message of a schedule", store).await {
+        Ok(accepted) if accepted.status == Status::DeadLetter => {
+            let error = Some(BACKLOG_FULL_ERROR.into());
+            // The receiver ends only together with this task.
+            let _ = dead.send(DeadLetterEvent {
+                service: target.clone(),
+                reason: DeadReason::BacklogFull,
+                count: 1,
+                error,
+            });
+        }
+        Ok(_) => {}
+        Err(refusal) => {
+            tracing::error!(schedule = %firing.schedule, %refusal, "a run of a schedule is lost: correct its message")
+        }
+    }
+    failpoint::hit("schedule_stored");
+    let sent = Command::Schedule(ScheduleCommand::Sent { message: firing.message });
+    retry("record that a run is sent", || ports.propose(sent.clone())).await;
+}

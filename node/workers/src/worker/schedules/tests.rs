@@ -1,0 +1,152 @@
+//! The driver against the real store, in a cluster whose time is a day ahead of the date.
+
+use hub_core::control::ScheduleChange;
+use hub_core::message::Template;
+use hub_core::port::{BacklogLimits, MessageStore};
+use hub_core::schedule::{CatchUp, Definition, Timing};
+use hub_core::time::Timestamp;
+use hub_storage::sqlite;
+
+use super::*;
+use crate::worker::driver_harness::{DriverHarness, eventually};
+use crate::worker::embedded_store::Fault;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// One schedule. The date begins at 2027-01-14T08:00:00Z.
+struct Fixture(DriverHarness);
+
+fn hourly() -> Definition {
+    Definition {
+        timing: Timing::Every { seconds: 3_600 },
+        message: Template::new("shop".parse().unwrap(), "reports".parse().unwrap(), "report", "1"),
+        is_publication: false,
+        overlap: Overlap::Allow,
+        catch_up: CatchUp::Last,
+        label: None,
+    }
+}
+
+impl Fixture {
+    async fn start(backlog: BacklogLimits) -> Self {
+        let mut harness = DriverHarness::new(backlog).await;
+        harness.spawn(ScheduleDriver::new(harness.ports.clone(), &prometheus::Registry::new()).unwrap());
+        Self(harness)
+    }
+
+    fn date(&self) -> Timestamp {
+        self.0.ports.clock.moment().date
+    }
+
+    fn change(&self, change: ScheduleChange) {
+        let name = "report".parse().unwrap();
+        self.0.control.apply(Command::Schedule(ScheduleCommand::Change {
+            name,
+            only_sender: None,
+            date: self.date(),
+            change,
+        }));
+    }
+
+    fn put(&self, definition: Definition) {
+        self.change(ScheduleChange::Put { definition: Arc::new(definition), enabled: None });
+    }
+
+    /// Moves the clock, and waits until a new leader has done what is due.
+    async fn pass(&self, time: Duration) {
+        self.0.embedded.clock.advance(time);
+        self.0.elect();
+        let is_idle = |schedule: &Arc<Schedule>| {
+            schedule.definition.timing.timetable().unwrap().runs_after(schedule.cursor).next()
+                > Some(self.date())
+        };
+        eventually(async || {
+            Some(self.0.state())
+                .filter(|state| state.firings.is_empty() && state.schedules.values().all(is_idle))
+        })
+        .await;
+    }
+
+    async fn runs(&self) -> Vec<String> {
+        self.0
+            .messages()
+            .await
+            .iter()
+            .map(|record| record.message.schedule().unwrap().scheduled_at.clone())
+            .collect()
+    }
+}
+
+#[tokio::test]
+async fn a_nightly_job_runs_once_in_each_night_in_which_the_clocks_change() {
+    for (zone, expression, expected) in [
+        ("Europe/Berlin", "30 2 * * *", "2027-03-28T03:00:00+02:00"),
+        ("Europe/Berlin", "30 2 * * *", "2027-10-31T02:30:00+02:00"),
+        ("America/New_York", "30 2 * * *", "2027-03-14T03:00:00-04:00"),
+        ("America/New_York", "30 1 * * *", "2027-11-07T01:30:00-04:00"),
+        ("Australia/Sydney", "30 2 * * *", "2027-10-03T03:00:00+11:00"),
+        ("Australia/Sydney", "30 2 * * *", "2027-04-04T02:30:00+11:00"),
+    ] {
+        let fixture = Fixture::start(BacklogLimits::NONE).await;
+        fixture.pass(expected.parse::<Timestamp>().unwrap().since(fixture.date()) - 3 * HOUR).await;
+        fixture.put(Definition {
+            timing: Timing::Cron { expression: expression.into(), time_zone: zone.into() },
+            catch_up: CatchUp::None,
+            ..hourly()
+        });
+        for _ in 0..24 {
+            fixture.pass(HOUR / 4).await;
+        }
+        assert_eq!(fixture.runs().await, [expected], "{zone}");
+    }
+}
+
+#[tokio::test]
+async fn after_an_outage_the_newest_missed_run_is_sent_or_none() {
+    for (catch_up, expected) in [(CatchUp::Last, &["2027-01-14T13:00:00+00:00"][..]), (CatchUp::None, &[])] {
+        let fixture = Fixture::start(BacklogLimits::NONE).await;
+        fixture.put(Definition { catch_up, ..hourly() });
+        fixture.pass(5 * HOUR + HOUR / 2).await;
+        assert_eq!(fixture.runs().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_run_is_skipped_only_while_the_last_message_is_open() {
+    let fixture = Fixture::start(BacklogLimits::NONE).await;
+    fixture.put(Definition { overlap: Overlap::Skip, ..hourly() });
+    fixture.pass(HOUR).await;
+    fixture.pass(HOUR).await;
+    let first = fixture.0.messages().await[0].message.id;
+    fixture.0.embedded.store.cancel(first, fixture.0.embedded.deadline()).await.unwrap();
+    fixture.pass(HOUR).await;
+    assert_eq!(fixture.runs().await, ["2027-01-14T09:00:00+00:00", "2027-01-14T11:00:00+00:00"]);
+}
+
+#[tokio::test]
+async fn a_new_leader_sends_a_recorded_firing_once_even_if_its_schedule_is_deleted() {
+    let fixture = Fixture::start(BacklogLimits::NONE).await;
+    let log = &fixture.0.embedded.log;
+    let mut faults = [Fault::Crash, Fault::ReplyLost].into_iter();
+    log.set_faults(move |command| {
+        matches!(command, sqlite::Command::Insert(_)).then(|| faults.next()).flatten()
+    });
+    fixture.put(hourly());
+    fixture.change(ScheduleChange::Run);
+    log.crashed.notified().await;
+    let recorded = *fixture.0.state().firings.keys().next().unwrap();
+    fixture.change(ScheduleChange::Delete);
+    fixture.pass(HOUR).await;
+    assert_eq!(
+        fixture.0.messages().await.iter().map(|record| record.message.id).collect::<Vec<_>>(),
+        [recorded]
+    );
+}
+
+#[tokio::test]
+async fn a_run_that_finds_the_backlog_full_becomes_a_dead_letter() {
+    let fixture = Fixture::start(BacklogLimits { count: 0, ..BacklogLimits::NONE }).await;
+    fixture.put(hourly());
+    fixture.pass(HOUR).await;
+    assert_eq!(fixture.0.messages().await[0].dead_reason.as_deref(), Some("backlog_full"));
+}
