@@ -267,6 +267,31 @@ impl Cluster {
         .await
     }
 
+    /// Makes the leader of `control` die when it visits a failpoint for the `visit`th time. Returns the index of the dead node.
+    ///
+    /// # Errors
+    /// The node did not die there in time.
+    pub async fn kill_control_leader_at(&mut self, point: &str, visit: u32) -> anyhow::Result<usize> {
+        // Only this node dies at this point, once it leads again. The others must survive to continue.
+        let leader = self.control_leader().await?;
+        self.nodes.get_mut(leader).context("the leader")?.set_env("HUB_DIE_AT", &format!("{point}={visit}"));
+        self.kill(leader).await?;
+        self.restart(leader).await?;
+        // It may be elected at once, and die before the cluster is complete.
+        wait::until(&format!("it leads and dies at {point}"), READY_TIMEOUT, async || {
+            if !self.nodes.get_mut(leader).context("the leader")?.is_running()? {
+                return Ok(Some(()));
+            }
+            self.request_control_transfer(leader).await?;
+            Ok(None)
+        })
+        .await?;
+        let dying = self.nodes.get_mut(leader).context("the leader")?;
+        dying.wait_killed().await.with_context(|| format!("nobody died at {point}"))?;
+        dying.set_env("HUB_DIE_AT", "");
+        Ok(leader)
+    }
+
     /// Starts a node again at its previous address, and waits until it listens.
     ///
     /// # Errors

@@ -27,13 +27,23 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<ApiResponse> {
+        self.call_with_key(method, path, None, body).await
+    }
+
+    pub(super) async fn call_with_key(
+        &self,
+        method: Method,
+        path: &str,
+        key: Option<&str>,
+        body: Option<&Value>,
+    ) -> anyhow::Result<ApiResponse> {
         wait::until(path, READY_TIMEOUT, async || {
             let url = self
                 .urls
                 .get(self.calls.fetch_add(1, Ordering::Relaxed) % self.urls.len())
                 .context("a node")?;
             let response =
-                self.client.call(method.clone(), &format!("{url}/api/v1{path}"), None, body).await?;
+                self.client.call(method.clone(), &format!("{url}/api/v1{path}"), key, body).await?;
             anyhow::ensure!(!matches!(response.status, 503 | 504), "{response:?}");
             Ok(Some(response))
         })

@@ -1,8 +1,11 @@
-//! Topics, order, pull, deferral and replies, under faults and at their limits.
+//! Topics, order, pull, deferral, replies, sagas and schedules, under faults and at their limits.
 
 mod api;
 mod leases;
 mod ledger;
 mod limits;
+mod saga_banks;
+mod sagas;
+mod server;
 mod subscribers;
 mod topic;

@@ -8,17 +8,14 @@ use futures::{StreamExt, TryStreamExt, channel::mpsc};
 use http_body_util::BodyExt;
 use hub_chaos_tests::cluster::Cluster;
 use hyper::body::Incoming;
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
 
 use super::api::Api;
 use super::ledger::{Delivery, Ledger};
+use super::server::serve;
 
 const LEASE_SECONDS: u32 = 5;
 const DEFERRED_WORK: Duration = Duration::from_millis(200);
@@ -42,22 +39,9 @@ impl Subscribers {
             tokio::time::sleep(DEFERRED_WORK).await;
             ack_or_nack(api, ledger, delivery).await
         });
-        tokio::try_join!(serve(self.0, ledger, queue), work, pull(api, ledger)).map(drop)
-    }
-}
-
-async fn serve(
-    listener: TcpListener,
-    ledger: &Arc<Mutex<Ledger>>,
-    queue: mpsc::UnboundedSender<Delivery>,
-) -> anyhow::Result<()> {
-    let ledger = Arc::clone(ledger);
-    let service = service_fn(move |request| respond(request, Arc::clone(&ledger), queue.clone()));
-    let mut connections = JoinSet::new();
-    loop {
-        let (stream, _) = listener.accept().await?;
-        let builder = auto::Builder::new(TokioExecutor::new());
-        connections.spawn(builder.serve_connection(TokioIo::new(stream), service.clone()).into_owned());
+        let shared = Arc::clone(ledger);
+        let server = serve(self.0, move |request| respond(request, Arc::clone(&shared), queue.clone()));
+        tokio::try_join!(server, work, pull(api, ledger)).map(drop)
     }
 }
 

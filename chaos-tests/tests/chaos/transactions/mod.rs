@@ -59,24 +59,7 @@ fn the_leader_may_die_between_any_two_steps() -> anyhow::Result<()> {
         let (_, transfers) = sizes::current().transfers;
         harness.full_load()?;
         for point in ["voted", "decided", "told", "settled", "archived"] {
-            // Only this node dies at this point, once it leads again. The others must survive to continue.
-            let leader = harness.cluster.control_leader().await?;
-            let next = harness.cluster.nodes.get_mut(leader).context("the leader")?;
-            next.set_env("HUB_DIE_AT", &format!("{point}=20"));
-            next.kill().await?;
-            harness.cluster.restart(leader).await?;
-            // It may be elected at once, and die before the cluster is complete.
-            wait::until("it leads and dies", TIMEOUT, async || {
-                if !harness.cluster.nodes.get_mut(leader).context("the leader")?.is_running()? {
-                    return Ok(Some(()));
-                }
-                harness.cluster.request_control_transfer(leader).await?;
-                Ok(None)
-            })
-            .await?;
-            let dying = harness.cluster.nodes.get_mut(leader).context("the leader")?;
-            dying.wait_killed().await.with_context(|| format!("nobody died at {point}"))?;
-            dying.set_env("HUB_DIE_AT", "");
+            let leader = harness.cluster.kill_control_leader_at(point, 20).await?;
             harness.transferred(transfers).await?;
             harness.cluster.restart(leader).await?;
             harness.cluster.ready().await?;
