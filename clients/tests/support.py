@@ -10,8 +10,10 @@ import threading
 import time
 import uuid
 from contextlib import contextmanager, suppress
+from datetime import datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import httpx
 
@@ -131,6 +133,20 @@ def record_delivery(server, message_type, content, body="envelope", **options):
         hub.subscribe(topic)
         hub.publish(topic, message_type, content, **options)
         return until(lambda: calls)[0]
+
+
+def assert_sees_its_schedule(hub, target):
+    message = {"target_service": target, "message_type": "describe", "content": None, "keep_reply": True}
+    hub.set_schedule(
+        target, cron="@yearly", time_zone=ZoneInfo("Asia/Kolkata"), enabled=False, message=message
+    )
+    message_id = hub.call("POST", f"/schedules/{target}/run")["message_id"]
+    stored = hub.call("GET", f"/messages/{message_id}?wait=60")
+    seen = stored["reply"]["body"]["schedule"]
+    assert seen["name"] == target
+    assert datetime.fromisoformat(seen["scheduled_at"]) == datetime.fromisoformat(
+        stored["schedule"]["scheduled_at"]
+    )
 
 
 def message_leader(hub, data):

@@ -1,5 +1,6 @@
-"""Participants, `once` and the outbox, on SQLite and PostgreSQL."""
+"""Participants of transactions and sagas, `once` and the outbox, on SQLite and PostgreSQL."""
 
+import json
 import signal
 import sqlite3
 import subprocess
@@ -73,6 +74,15 @@ def effects(db):
     return sorted(name for (name,) in db.execute("SELECT name FROM effects"))
 
 
+def signed(message_id, body):
+    now = datetime.now(timezone.utc)
+    return {
+        "webhook-id": message_id,
+        "webhook-timestamp": str(int(now.timestamp())),
+        "webhook-signature": Webhook(SECRET).sign(message_id, now, body),
+    }
+
+
 def test_a_participant_passes_the_check_and_runs_each_step_once(server, start, db):
     with start() as target:
         server.run("participant", "check", target.url, "--secret", f"whsec_{SECRET}==", "--timeout", "60s")
@@ -130,6 +140,43 @@ def test_once_takes_effect_once_across_replicas_and_not_after_a_failure(server, 
     assert effects(db) == ["once"]
 
 
+def test_a_saga_step_takes_effect_once_in_whatever_order_its_messages_arrive(server, start, db):
+    envelope = json.loads(record_delivery(server, "step", None)[1])
+
+    def post(phase, saga, content, **replies):
+        """The status, the reply, and the effects. Each message has a new id, as after an operator's retry."""
+        context = {"id": saga, "step": "pay", "phase": phase, "replies": replies}
+        message = envelope | {"id": unique_name(), "content": content, "saga": context}
+        body = json.dumps(message).encode()
+        db.execute("DELETE FROM effects")
+        response = http.post(f"{target.url}/messages", headers=signed(message["id"], body), content=body)
+        return response.status_code, response.json() if response.content else None, effects(db)
+
+    act, compensate = partial(post, "action"), partial(post, "compensation")
+    nothing_to_undo = (204, None, [])
+    sold_out = (422, {"reason": "sold out"}, [])
+    too_late = (422, {"reason": "the step is compensated already"}, [])
+    with start() as target:
+        assert act("repeated", "fail")[::2] == (409, [])
+        assert act("repeated", "receipt") == (200, "receipt", ["action -"])
+        assert act("repeated", "other") == (200, "receipt", [])
+        assert compensate("repeated", "refuse") == sold_out
+        assert compensate("repeated", "ok") == (204, None, ["compensation receipt"])
+        assert compensate("repeated", "ok") == nothing_to_undo
+        assert act("repeated", "ok") == too_late
+
+        assert compensate("overtaken", "ok") == nothing_to_undo
+        assert act("overtaken", "ok") == too_late
+
+        assert act("refused", "refuse") == sold_out
+        assert act("refused", "ok") == sold_out
+        assert compensate("refused", "ok") == nothing_to_undo
+
+        status, reply, done = compensate("unrecorded", "ok", pay="receipt")
+        assert (status, done) == (422, [])
+        assert "has no record" in reply["reason"]
+
+
 def test_an_outbox_delivers_exactly_what_was_committed_wherever_its_sender_dies(server, hub, start, db):
     sender = unique_name()
     points = ["held", "committed", "error", "nowhere"]
@@ -162,12 +209,7 @@ def test_an_outbox_delivers_exactly_what_was_committed_wherever_its_sender_dies(
 
 def test_a_check_back_that_comes_first_keeps_the_transaction_from_committing(start, db):
     with start() as target:
-        now = datetime.now(timezone.utc)
-        headers = {
-            "webhook-id": "late",
-            "webhook-timestamp": str(int(now.timestamp())),
-            "webhook-signature": Webhook(SECRET).sign("late", now, b""),
-        }
+        headers = signed("late", b"")
         assert http.get(f"{target.url}/outbox/check", headers=headers).json() == {"state": "aborted"}
     with pytest.raises((sqlite3.IntegrityError, psycopg.IntegrityError)):
         db.execute("INSERT INTO hub_outbox (message_id) VALUES ('late')")

@@ -45,6 +45,14 @@ def assert_consistent(character, name, items):
     until(lambda: http.get(f"{CHARACTERS}/{character}/portrait").text.startswith("<svg"))
 
 
+def assert_only_the_first_larger_bag_is_paid(character):
+    gold = wallet(character).json()["gold"]
+    first, second = (http.post(f"{CHARACTERS}/{character}/larger-bag") for _ in range(2))
+    assert first.json()["status"] == "completed"
+    assert second.json() == {"detail": [{"reason": "there is no larger bag"}]}
+    assert (wallet(character).json()["gold"], bag(character).json()["free_slots"]) == (gold - 10, 2)
+
+
 def test_the_example_stays_consistent_while_the_leader_is_killed(tmp_path):
     folder = tmp_path / "characters"
     shutil.copytree(
@@ -65,6 +73,15 @@ def test_the_example_stays_consistent_while_the_leader_is_killed(tmp_path):
             is_killed.set()
         for player in players:
             assert_consistent(*player.result())
+        assert_only_the_first_larger_bag_is_paid(1)
+        hub.call("POST", "/schedules/nightly-prune/run")
+        delivered = "/messages?correlation_id=schedule:nightly-prune&status=delivered"
+        until(
+            lambda: (
+                {"character", "inventory", "wallet"}
+                <= {message["target_service"] for message in hub.call("GET", delivered)["items"]}
+            )
+        )
         assert hub.call("GET", "/dead-letters")["items"] == []
         example.terminate()
         example.wait(120)

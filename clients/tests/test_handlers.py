@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 
 from message_hub import ReplyError
-from support import service
+from support import assert_sees_its_schedule, service
 
 VARIANTS = [
     "python:asgi",
@@ -62,3 +62,23 @@ def test_a_failed_message_is_retried_and_a_bug_stays_out_of_its_attempts(hub, ta
         message = hub.call("GET", f"/messages/{sent}?wait=25")
         assert message["reply"]["body"] == 2
         assert "password" not in str(message)
+
+
+def test_a_handler_sees_its_saga_step_and_the_earlier_replies(hub, target):
+    steps = [
+        {"name": name, "target_service": target, "action": {"message_type": name, "content": 7}}
+        for name in ("echo", "large", "describe", "reject")
+    ]
+    saga = hub.wait_for_saga(hub.start_saga(steps), timeout=120)
+    assert (saga["status"], saga["cause"]) == ("compensated", "rejected")
+    expected = {
+        "id": saga["id"],
+        "step": "describe",
+        "phase": "action",
+        "replies": {"echo": 7, "large": None},
+    }
+    assert saga["steps"][2]["reply"]["saga"] == expected
+
+
+def test_a_handler_sees_the_run_of_its_schedule(hub, target):
+    assert_sees_its_schedule(hub, target)

@@ -8,7 +8,16 @@ import pytest
 from cloudevents.core.bindings.http import HTTPMessage, from_http_event
 from standardwebhooks import Webhook
 
-from support import PROJECT, SECRET, http, record_delivery, run, service, unique_name
+from support import (
+    PROJECT,
+    SECRET,
+    assert_sees_its_schedule,
+    http,
+    record_delivery,
+    run,
+    service,
+    unique_name,
+)
 
 
 @pytest.fixture(scope="module", params=["python:asgi", "python:wsgi", "node:express", "node:fetch"])
@@ -82,6 +91,12 @@ def test_a_content_body_gives_the_handler_the_same_message(server, target):
     seen = post(target, headers, body).json()
     assert {name: seen[name] for name in expected} == expected
     assert seen["publication_id"] == headers["ce-publicationid"]
+
+
+def test_a_content_body_keeps_the_run_of_its_schedule(server, target):
+    hub = server.client(unique_name())
+    hub.register(target.url, signing_secret=SECRET, delivery={"body": "content"})
+    assert_sees_its_schedule(hub, hub.service)
 
 
 def test_a_content_body_needs_the_signature_of_its_headers(server, target):

@@ -1,4 +1,4 @@
-"""The public API: creates and renames characters, and buys their items."""
+"""The public API: creates and renames characters, and buys their items and bags."""
 
 import json
 import os
@@ -76,6 +76,34 @@ def buy(id: int, purchase: Purchase) -> dict[str, str]:
     return {"bought": purchase.item}
 
 
+@app.post("/characters/{id}/larger-bag")
+def buy_larger_bag(id: int, response: Response) -> dict[str, str]:
+    # A saga: the wallet pays at once, and gets its gold back if the inventory refuses.
+    order = {"id": id, "price": 10}
+    saga_id = hub.start_saga(
+        [
+            {
+                "name": "pay",
+                "target_service": "wallet",
+                "action": {"message_type": "gold.charge", "content": order},
+                "compensation": {"message_type": "gold.refund", "content": order},
+            },
+            {
+                "name": "enlarge",
+                "target_service": "inventory",
+                "action": {"message_type": "bag.enlarge", "content": order},
+                "pivot": True,
+            },
+        ]
+    )
+    saga = hub.wait_for_saga(saga_id, timeout=60)
+    if saga["status"] == "compensated":
+        raise HTTPException(409, [step["reply"] for step in saga["steps"] if step["status"] == "rejected"])
+    if saga["status"] != "completed":
+        response.status_code = 202
+    return {"saga": saga_id, "status": saga["status"]}
+
+
 @app.get("/characters/{id}/portrait")
 def portrait(id: int) -> Response:
     with database.transaction() as db:
@@ -91,3 +119,8 @@ def portrait(id: int) -> Response:
 @database.once
 def store_portrait(message: Message, db: sqlite3.Connection) -> None:
     db.execute("UPDATE characters SET portrait = :svg WHERE id = :id", message.content)
+
+
+@receiver.on("records.prune")
+def prune(message: Message) -> None:
+    database.prune()

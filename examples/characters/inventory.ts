@@ -1,4 +1,4 @@
-/** Keeps the bag of each character: its owner's name, and up to three items. */
+/** Keeps the bag of each character: its owner's name, and up to three items, or five in a large bag. */
 
 import express from "express";
 import Sqlite from "libsql";
@@ -6,7 +6,7 @@ import { Participant, Receiver, Reject, SQLiteDatabase } from "message-hub";
 
 const database = new SQLiteDatabase(new Sqlite("inventory.db"));
 await database.transaction((db) => {
-  db.exec("CREATE TABLE IF NOT EXISTS bags (id INTEGER PRIMARY KEY, owner, free_slots DEFAULT 3)");
+  db.exec("CREATE TABLE IF NOT EXISTS bags (id INTEGER PRIMARY KEY, owner, free_slots DEFAULT 3, large)");
   db.exec("CREATE TABLE IF NOT EXISTS items (bag INTEGER, name)");
 });
 
@@ -33,6 +33,16 @@ receiver.on(
     db.prepare(sql).run(content.id, content.name);
   }),
 );
+
+receiver.on(
+  "bag.enlarge",
+  database.once<{ id: number }>(({ content }, db) => {
+    const sql = "UPDATE bags SET large = 1, free_slots = free_slots + 2 WHERE id = ? AND large IS NULL";
+    if (db.prepare(sql).run(content.id).changes === 0) throw new Reject("there is no larger bag");
+  }),
+);
+
+receiver.on("records.prune", () => database.prune());
 
 const app = express();
 app.use("/hub", receiver.express());

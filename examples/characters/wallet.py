@@ -39,6 +39,26 @@ def open_wallet(message: Message, db: sqlite3.Connection) -> None:
     db.execute("INSERT INTO wallets VALUES (:id, 100, 0)", message.content)
 
 
+@receiver.on("gold.charge")
+@database.once
+def charge(message: Message, db: sqlite3.Connection) -> None:
+    sql = "UPDATE wallets SET gold = gold - :price WHERE id = :id AND gold - reserved >= :price"
+    if not db.execute(sql, message.content).rowcount:
+        raise Reject("not enough gold")
+
+
+# With `once`, this runs only if the saga has really charged the wallet.
+@receiver.on("gold.refund")
+@database.once
+def refund(message: Message, db: sqlite3.Connection) -> None:
+    db.execute("UPDATE wallets SET gold = gold + :price WHERE id = :id", message.content)
+
+
+@receiver.on("records.prune")
+def prune(message: Message) -> None:
+    database.prune()
+
+
 @app.get("/wallets/{id}")
 def show(id: int) -> dict[str, int]:
     with database.transaction() as db:

@@ -44,6 +44,23 @@ def test_a_request_without_a_reply_in_time_stays_open(hub, hub_server):
         hub_server.wait_until_idle(0.1)
 
 
+def step(name):
+    return {"name": name, "target_service": "shop", "action": {"message_type": name, "content": None}}
+
+
+def test_a_saga_starts_once_for_its_key_and_outlasts_the_wait_for_it(hub, hub_server):
+    saga_id = hub.start_saga([step("pay")], idempotency_key="order-7")
+    assert hub.start_saga([step("pay")], idempotency_key="order-7") == saga_id
+    assert hub.wait_for_saga(saga_id, timeout=0.1)["status"] == "running"
+
+
+def test_a_hub_is_not_idle_while_a_saga_is_between_two_messages(hub, hub_server):
+    hub_server.run("transactions", "pause")
+    saga_id = hub.start_saga([step("pay")])
+    with pytest.raises(TimeoutError, match=saga_id):
+        hub_server.wait_until_idle(0.5)
+
+
 def test_a_request_fails_over_from_a_node_that_hangs(hub, hub_server):
     receiver = Receiver()
     receiver.on("t")(lambda message: 7)
@@ -114,12 +131,16 @@ def test_the_async_client_sends_in_every_way(hub_server):
                 outbox.send("shop", "held", None)
                 assert len(await outbox.hold()) == 1
             assert await hub.request("shop", "requested", 7) == 7
+            assert (await hub.wait_for_saga(await hub.start_saga([step("step")])))["status"] == "completed"
+            message = {"target_service": "shop", "message_type": "scheduled", "content": None}
+            await hub.set_schedule("report", cron="@daily", enabled=False, message=message)
+            await hub.call("POST", "/schedules/report/run")
             await asyncio.to_thread(hub_server.wait_until_idle)
             consumer.cancel()
             await asyncio.wait([consumer])
 
     asyncio.run(main())
-    assert sorted(seen) == ["committed", "held", "published", "requested", "sent"]
+    assert sorted(seen) == ["committed", "held", "published", "requested", "scheduled", "sent", "step"]
 
 
 @pytest.mark.parametrize("secret", [None, "", "short", "not-base64-but-long-enough-to-be-a-secret"])

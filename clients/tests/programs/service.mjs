@@ -38,8 +38,10 @@ receiver.on("describe*", (message) => ({
   created_at: message.createdAt,
   ordering_key: message.orderingKey,
   publication_id: message.publicationId,
+  schedule: message.schedule && { name: message.schedule.name, scheduled_at: message.schedule.scheduledAt },
   call: ++calls,
 }));
+receiver.on("large", () => "x".repeat(70_000));
 receiver.on("reject", () => new Reject("no thanks"));
 receiver.on("recover", async () => (await participant.recover(hub)).map((branch) => branch.transactionId));
 receiver.on("prune", () => database.prune());
@@ -61,6 +63,14 @@ receiver.on(
   database.once(async ({ content }, db) => {
     await effect(db, "once");
     return content === "fail" ? new Retry() : process.pid;
+  }),
+);
+
+receiver.on(
+  "step",
+  database.once(async ({ content, saga }, db) => {
+    await effect(db, `${saga.phase} ${saga.replies[saga.step] ?? "-"}`);
+    return { refuse: new Reject("sold out"), fail: new Retry() }[content] ?? content;
   }),
 );
 

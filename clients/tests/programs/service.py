@@ -44,6 +44,7 @@ participant = Participant(database, prepare=step("prepare"), commit=step("commit
 receiver = Receiver(secret=os.environ["SECRETS"].split(), database=database, participant=participant)
 calls = itertools.count(1)
 receiver.on("describe*")(lambda message: asdict(message) | {"call": next(calls)})
+receiver.on("large")(lambda message: "x" * 70_000)
 receiver.on("reject")(lambda message: Reject("no thanks"))
 receiver.on("recover")(lambda message: [branch.transaction_id for branch in participant.recover(hub)])
 receiver.on("prune")(lambda message: database.prune())
@@ -81,6 +82,14 @@ receiver.on("job")(async_job if mode == "pull-async" else job)
 def once(message, db):
     db.execute("INSERT INTO effects VALUES ('once')")
     return Retry() if message.content == "fail" else os.getpid()
+
+
+@receiver.on("step")
+@database.once
+def saga_step(message, db):
+    saga = message.saga
+    db.execute(f"INSERT INTO effects VALUES ('{saga.phase} {saga.replies.get(saga.step, '-')}')")
+    return {"refuse": Reject("sold out"), "fail": Retry()}.get(message.content, message.content)
 
 
 @receiver.on("outbox")

@@ -165,12 +165,14 @@ export class Consumer {
   }
 
   async #ack(message: Message, reply: string): Promise<void> {
-    if (reply === NO_REPLY) {
+    const isTooLarge = Buffer.byteLength(reply) > MAX_REPLY_BYTES;
+    // A saga drops a long reply anyway, and would take a rejection to mean that the step is not done.
+    if (reply === NO_REPLY || (isTooLarge && message.saga)) {
       // Sends at once, or with all that finish while the previous batch is in flight.
       if (this.#pendingAcks.push(message.id) === 1)
         this.#lastAckBatch = this.#lastAckBatch.then(() => this.#flushAcks());
       await this.#lastAckBatch;
-    } else if (Buffer.byteLength(reply) > MAX_REPLY_BYTES) {
+    } else if (isTooLarge) {
       await this.#nack(message, new Reject("the handler succeeded, but its reply is over 64 KiB"));
     } else {
       await this.#report(path("messages", message.id, "ack"), { reply: JSON.parse(reply) as unknown });

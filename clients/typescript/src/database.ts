@@ -1,8 +1,9 @@
-/** The SDK's tables in the service's own database: handled messages, held messages and branches. */
+/** The SDK's tables in the service's own database: handled and held messages, branches and saga steps. */
 
 import type { Outbox } from "./batches.js";
 import type { Hub } from "./hub.js";
 import { encodeReply, type Handler, type Message } from "./message.js";
+import { runStep } from "./saga-steps.js";
 import { DAY_MS } from "./timers.js";
 
 const UPDATED_AT = "updated_at TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP";
@@ -13,6 +14,8 @@ export const TABLES = {
   hub_outbox: `${UPDATED_AT}, message_id TEXT PRIMARY KEY, state TEXT NOT NULL DEFAULT 'committed'`,
   hub_branch: `${UPDATED_AT}, tx_id TEXT, branch_id TEXT, state TEXT NOT NULL, epoch BIGINT NOT NULL,
     deadline TEXT NOT NULL, metadata TEXT NOT NULL, reason TEXT, PRIMARY KEY (tx_id, branch_id)`,
+  hub_saga_step: `${UPDATED_AT}, saga_id TEXT, step TEXT, state TEXT NOT NULL, reply TEXT,
+    PRIMARY KEY (saga_id, step)`,
 };
 
 export type SqlValue = string | number | null;
@@ -36,12 +39,18 @@ export abstract class Database<Connection> {
     );
   }
 
-  /** Runs a handler in one transaction with the record of its message. A repeat gets the first reply. */
+  /**
+   * Runs a handler in one transaction with the record of its message. A repeat gets the first reply.
+   *
+   * In a saga, the record is that of the step. So a compensation runs only after its action, and an action
+   * never after its compensation. Use it for both handlers.
+   */
   once<Content = unknown>(
     handler: (message: Message<Content>, connection: Connection) => unknown,
   ): Handler<Content> {
-    return (message) =>
-      this.transaction(async (connection): Promise<unknown> => {
+    return (message) => {
+      if (message.saga) return runStep(this, message, message.saga, handler);
+      return this.transaction(async (connection): Promise<unknown> => {
         // The update locks the row against a concurrent repeat.
         let [{ reply }] = await this.query<[{ reply: string | null }]>(
           connection,
@@ -58,6 +67,7 @@ export abstract class Database<Connection> {
         }
         return JSON.parse(reply);
       });
+    };
   }
 
   /** Deletes old records, except prepared branches. The default outlasts the hub's dead letters. */
@@ -66,6 +76,7 @@ export abstract class Database<Connection> {
     return this.transaction(async (connection) => {
       await this.execute(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff);
       await this.execute(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff);
+      await this.execute(connection, "DELETE FROM hub_saga_step WHERE updated_at < ?", cutoff);
       await this.execute(
         connection,
         "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'",

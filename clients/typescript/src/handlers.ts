@@ -49,7 +49,7 @@ export class Handlers {
     for (const { matcher, handler } of this.#byPattern.values()) {
       if (matcher.test(type)) return handler;
     }
-    this.logger.warn(`no handler for the type ${type}: the message becomes a dead letter`);
+    this.logger.warn(`no handler for the type ${type}: the message is rejected`);
     throw new Reject(`no handler for the type ${type}`);
   }
 

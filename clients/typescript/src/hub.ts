@@ -7,6 +7,7 @@ import { startHeartbeats } from "./heartbeats.js";
 import { toInput, type MessageOptions, type Recipient } from "./message.js";
 import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
+import { awaitSaga } from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import { DAY_MS } from "./timers.js";
 import { path, Transport, type Call } from "./transport.js";
@@ -118,6 +119,30 @@ export class Hub {
     // The hub collects votes for up to ten seconds.
     const call = { body: { ...transaction.close(), metadata }, idempotencyKey, signal, waitMs: 10_000 };
     return this.#transport.run("POST", "/transactions?mode=one_shot", call);
+  }
+
+  /** Starts a saga. Resolves to its id once it is durable; the hub runs it from there. */
+  async startSaga(
+    steps: Schemas["SagaStepInput"][],
+    { timeoutSeconds, ...options }: CallOptions & { timeoutSeconds?: number } = {},
+  ): Promise<string> {
+    const body = { sender_service: this.service, timeout_seconds: timeoutSeconds, steps };
+    return (await this.call<Schemas["SagaView"]>("POST", "/sagas", body, options)).id;
+  }
+
+  /** Resolves to a saga once it has ended or is stuck, or else after the timeout. Check its status. */
+  async waitForSaga(
+    id: string,
+    { timeoutMs = 30_000, signal, ...rest }: { timeoutMs?: number; signal?: AbortSignal } = {},
+  ): Promise<Schemas["SagaView"]> {
+    refuseUnknown(rest);
+    return awaitSaga(this.#transport, id, inRange("timeoutMs", timeoutMs, 1, DAY_MS), signal);
+  }
+
+  /** Creates or replaces a schedule of this service. */
+  async setSchedule(name: string, schedule: Schemas["ScheduleInput"]): Promise<Schemas["ScheduleView"]> {
+    const message = { sender_service: this.service, ...schedule.message };
+    return this.call("PUT", path("schedules", name), { ...schedule, message });
   }
 
   /** Makes any call below `/api/v1`. `Schemas` describes the bodies. */

@@ -15,7 +15,15 @@ export {
 } from "./errors.js";
 export { Hub, type CallOptions, type Registration } from "./hub.js";
 export { MemoryInbox, type Inbox } from "./inbox.js";
-export { Reject, Retry, type Handler, type Message, type MessageOptions } from "./message.js";
+export {
+  Reject,
+  Retry,
+  type Handler,
+  type Message,
+  type MessageOptions,
+  type SagaContext,
+  type ScheduleRun,
+} from "./message.js";
 export { Participant, type Branch, type ParticipantSteps } from "./participant.js";
 export { Receiver, type ReceiverOptions } from "./receiver.js";
 export type { Schemas } from "./schema.js";

@@ -16,6 +16,15 @@ export interface MessageOptions {
   keepReply?: boolean;
 }
 
+/** The step of a saga that a message does or undoes. */
+export type SagaContext = Schemas["SagaContext"];
+
+/** The run that has sent a message. */
+export interface ScheduleRun {
+  name: string;
+  scheduledAt: Date;
+}
+
 /** A delivered message. Each attempt has the same `id`. */
 export interface Message<Content = unknown> {
   id: string;
@@ -29,6 +38,8 @@ export interface Message<Content = unknown> {
   topic?: string;
   publicationId?: string;
   traceparent?: string;
+  saga?: SagaContext;
+  schedule?: ScheduleRun;
   /** Aborts when a consumer shuts down and returns the message to the hub. */
   signal: AbortSignal;
 }
@@ -48,7 +59,7 @@ export class Retry extends Error {
   }
 }
 
-/** Throw it with a reason to make the message a dead letter, or to vote no on a transaction. */
+/** Throw it with a reason to make the message a dead letter, or to say no in a transaction or saga. */
 export class Reject extends Error {
   override name = "Reject";
 }
@@ -75,6 +86,7 @@ export function fromEnvelope(
   envelope: Envelope,
   signal: AbortSignal = new AbortController().signal,
 ): Message {
+  const { schedule } = envelope;
   return {
     id: envelope.id,
     type: envelope.message_type,
@@ -87,6 +99,8 @@ export function fromEnvelope(
     topic: envelope.topic ?? undefined,
     publicationId: envelope.publication_id ?? undefined,
     traceparent: envelope.traceparent ?? undefined,
+    saga: envelope.saga ?? undefined,
+    schedule: schedule ? { name: schedule.name, scheduledAt: new Date(schedule.scheduled_at) } : undefined,
     signal,
   };
 }
@@ -98,10 +112,14 @@ export function throwIfError(result: unknown): void {
   if (result instanceof Error) throw result;
 }
 
-export function encodeReply(message: Message, result: unknown): string {
+export function requireSuccess(message: Message, result: unknown): void {
   throwIfError(result);
   // A handler that returns after the abort may have skipped its work.
   message.signal.throwIfAborted();
+}
+
+export function encodeReply(message: Message, result: unknown): string {
+  requireSuccess(message, result);
   return JSON.stringify(result) ?? NO_REPLY;
 }
 

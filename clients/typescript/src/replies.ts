@@ -6,7 +6,8 @@ import { newKey, type Call, type Transport } from "./transport.js";
 
 type Outcome = Schemas["MessageOutcomeView"];
 
-const MAX_WAIT_MS = 60_000;
+/** The longest that the hub lets a call wait. */
+export const MAX_WAIT_MS = 60_000;
 /** Time for the hub to store a request, before it begins to wait for the reply. */
 const ACCEPT_MS = 3000;
 

@@ -698,6 +698,11 @@ export interface components {
       status: components["schemas"]["MessageStatus"] | string;
     };
     /**
+     * @description Which of the missed runs is sent.
+     * @enum {string}
+     */
+    CatchUpPolicy: "last" | "none";
+    /**
      * @description Why a node calls a target unhealthy.
      * @enum {string}
      */
@@ -937,6 +942,8 @@ export interface components {
        * @description The id of that publication, the same for all subscribers.
        */
       publication_id?: string | null;
+      saga?: components["schemas"]["SagaContext"] | null;
+      schedule?: components["schemas"]["ScheduleOrigin"] | null;
       /** @description The service that sent it. */
       sender_service: string;
       /** @description Your service. */
@@ -1162,7 +1169,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+       * @description `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`,
        *     `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
        *     `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
@@ -1959,6 +1966,8 @@ export interface components {
        * @description Retries since acceptance or the last replay.
        */
       retry_count: number;
+      saga?: components["schemas"]["SagaOrigin"] | null;
+      schedule?: components["schemas"]["ScheduleOrigin"] | null;
       /** @description Sending service. */
       sender_service: string;
       /**
@@ -2075,6 +2084,11 @@ export interface components {
       /** @description Its software version. */
       version: string;
     };
+    /**
+     * @description The state of a saga that has not ended.
+     * @enum {string}
+     */
+    OpenSagaStatus: "running" | "compensating" | "stuck";
     /** @description The outcome, for a participant that asks for it. */
     OutcomeView: {
       /**
@@ -2103,6 +2117,11 @@ export interface components {
        */
       status: components["schemas"]["TransactionStatus"] | string;
     };
+    /**
+     * @description What happens if a run is due while the last message is open.
+     * @enum {string}
+     */
+    OverlapPolicy: "allow" | "skip";
     /** @description The whole hub at a glance. */
     OverviewView: {
       /** @description What is wrong, the worst first; at most 100. */
@@ -2414,6 +2433,8 @@ export interface components {
        * @description The id of that publication, the same for all subscribers.
        */
       publication_id?: string | null;
+      saga?: components["schemas"]["SagaContext"] | null;
+      schedule?: components["schemas"]["ScheduleOrigin"] | null;
       /** @description The service that sent it. */
       sender_service: string;
       /** @description Your service. */
@@ -2620,6 +2641,437 @@ export interface components {
       service: string;
     };
     /**
+     * @description Why a saga compensates.
+     * @enum {string}
+     */
+    SagaCause: "rejected" | "failed" | "timeout" | "aborted";
+    /** @description What a participant learns about a saga. */
+    SagaContext: {
+      /**
+       * Format: uuid
+       * @description The saga.
+       */
+      id: string;
+      /** @description Whether to do the step, or to undo it. */
+      phase: components["schemas"]["SagaPhase"] | string;
+      /** @description The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4 KiB. */
+      replies: {
+        [key: string]: unknown;
+      };
+      /** @description The name of the step. Recognise a repeat by saga and step: an operator's retry has a new message id. */
+      step: string;
+    };
+    /**
+     * @description A saga to start. The whole body has at most 64 KiB.
+     * @example {
+     *       "steps": [
+     *         {
+     *           "action": {
+     *             "content": {
+     *               "item": "lamp"
+     *             },
+     *             "message_type": "stock.reserve"
+     *           },
+     *           "compensation": {
+     *             "content": {
+     *               "item": "lamp"
+     *             },
+     *             "message_type": "stock.release"
+     *           },
+     *           "name": "reserve",
+     *           "target_service": "demo"
+     *         }
+     *       ],
+     *       "timeout_seconds": 300
+     *     }
+     */
+    SagaInput: {
+      /** @description The sender of its messages: the token's own service, which is also the default. */
+      sender_service?: string | null;
+      /** @description The steps, in order. */
+      steps: components["schemas"]["SagaStepInput"][];
+      /**
+       * Format: int32
+       * @description The time for all actions before the pivot; default 300. After that, the saga compensates.
+       */
+      timeout_seconds?: number | null;
+    };
+    /** @description An open saga in a list. */
+    SagaItem: {
+      /**
+       * Format: date-time
+       * @description When it started.
+       */
+      created_at: string;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description The subject of the token that started it. */
+      owner: string;
+      /** @description Its state. */
+      status: components["schemas"]["OpenSagaStatus"] | string;
+      /** @description The step at which it is. */
+      step: string;
+      /** @description Why it is stuck. */
+      stuck_reason?: components["schemas"]["SagaStuckReason"] | string | null;
+      /** @description The participant of that step. */
+      target_service: string;
+      /**
+       * Format: date-time
+       * @description When it last moved, or became stuck.
+       */
+      updated_at: string;
+    };
+    /** @description The action or the compensation of a step. The fields are those of any message. */
+    SagaMessageInput: {
+      /** @description Any JSON. */
+      content: unknown;
+      /**
+       * Format: int32
+       * @description Retries after the first attempt; default: the service's setting, or else the hub's.
+       */
+      max_retries?: number | null;
+      /** @description Type of the message. */
+      message_type: string;
+      /** @description Without a `correlation_id`, the message gets `saga:ID`. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /**
+       * Format: int32
+       * @description Messages with higher priority go first within a target; default 4.
+       */
+      priority?: number | null;
+    };
+    /**
+     * @description How a saga's message has ended. `not_sent`: it never arrived. `failed`: it may have.
+     * @enum {string}
+     */
+    SagaMessageOutcome: "delivered" | "rejected" | "not_sent" | "failed";
+    /** @description A message of a saga. The saga keeps this much after the message is deleted. */
+    SagaMessageView: {
+      /** @description Its content. Contents and replies are hidden, unless the caller started the saga or has `messages:admin`. */
+      content?: unknown;
+      /**
+       * Format: date-time
+       * @description When the saga decided to send it.
+       */
+      created_at: string;
+      /** @description Why it was not delivered. */
+      error_message?: string | null;
+      /**
+       * Format: uuid
+       * @description Its id. The store has the newest message a moment after the saga shows it.
+       */
+      id: string;
+      /** @description Its type. */
+      message_type: string;
+      /** @description Its place among all messages of the saga, from 1. */
+      number: number;
+      /** @description How it has ended. */
+      outcome?: components["schemas"]["SagaMessageOutcome"] | string | null;
+      /** @description Whether it does the step, or undoes it. */
+      phase: components["schemas"]["SagaPhase"] | string;
+      /** @description The response that has accepted or rejected it. */
+      reply?: unknown;
+      resolution?: components["schemas"]["SagaResolutionView"] | null;
+    };
+    /** @description The step of a saga that a message belongs to. */
+    SagaOrigin: {
+      /**
+       * Format: uuid
+       * @description The saga.
+       */
+      id: string;
+      /** @description Whether the message does the step, or undoes it. */
+      phase: components["schemas"]["SagaPhase"] | string;
+      /** @description The name of the step. */
+      step: string;
+    };
+    /** @description A page of open sagas, oldest first. */
+    SagaPage: {
+      /** @description The sagas. */
+      items: components["schemas"]["SagaItem"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /**
+     * @description Whether a message does a step of a saga, or undoes it.
+     * @enum {string}
+     */
+    SagaPhase: "action" | "compensation";
+    /**
+     * @description An operator's word on a stuck step.
+     * @enum {string}
+     */
+    SagaResolution: "done" | "failed";
+    /** @description An operator's decision about a stuck saga. */
+    SagaResolutionView: {
+      /** @description The operator. */
+      by: string;
+      /** @description What the operator has done or found. */
+      note: string;
+      /** @description `done` or `failed`. */
+      outcome: components["schemas"]["SagaResolution"] | string;
+    };
+    /**
+     * @description What an operator has found, or done by hand.
+     * @example {
+     *       "note": "refunded by bank transfer",
+     *       "outcome": "done"
+     *     }
+     */
+    SagaResolveInput: {
+      /** @description What you have done or found, in at most 200 bytes. */
+      note: string;
+      /** @description `done`: the work of the stuck action or compensation is done. `failed`, only for the pivot: it has not happened. */
+      outcome: components["schemas"]["SagaResolution"];
+      /** @description If set, the call is refused unless the saga is stuck at this step. */
+      step?: string | null;
+    };
+    /**
+     * @description The state of a saga.
+     * @enum {string}
+     */
+    SagaStatus: "running" | "compensating" | "stuck" | "completed" | "compensated";
+    /** @description A step of a saga. */
+    SagaStepInput: {
+      /** @description The message that does the step. */
+      action: components["schemas"]["SagaMessageInput"];
+      compensation?: components["schemas"]["SagaMessageInput"] | null;
+      /** @description Its name, unique within the saga. */
+      name: string;
+      /** @description The step cannot be undone: once it is done, the saga only goes forward. At most one step is the pivot. */
+      pivot?: boolean | null;
+      /** @description The participant: a registered service. */
+      target_service: string;
+    };
+    /**
+     * @description The state of a saga's step.
+     * @enum {string}
+     */
+    SagaStepStatus:
+      | "pending"
+      | "running"
+      | "done"
+      | "rejected"
+      | "failed"
+      | "compensating"
+      | "compensated"
+      | "stuck"
+      | "skipped";
+    /** @description A step of a saga. */
+    SagaStepView: {
+      /** @description The messages that the saga has sent for it, oldest first. */
+      messages: components["schemas"]["SagaMessageView"][];
+      /** @description Its name. */
+      name: string;
+      /** @description Whether it is the pivot. */
+      pivot: boolean;
+      /** @description The response that has accepted or rejected its action. Null if there is none, or it is empty, longer than 4 KiB, or hidden. */
+      reply: unknown;
+      /** @description Its state. */
+      status: components["schemas"]["SagaStepStatus"] | string;
+      /** @description The participant. */
+      target_service: string;
+    };
+    /**
+     * @description Why a saga needs an operator.
+     * @enum {string}
+     */
+    SagaStuckReason: "pivot_unknown" | "action_failed" | "compensation_failed" | "restored";
+    /** @description A saga. */
+    SagaView: {
+      /** @description Whether an abort would change its course. */
+      abortable: boolean;
+      /** @description Why it compensates, or is about to. */
+      cause?: components["schemas"]["SagaCause"] | string | null;
+      /**
+       * Format: date-time
+       * @description When it started.
+       */
+      created_at: string;
+      /**
+       * Format: date-time
+       * @description When it ended.
+       */
+      ended_at?: string | null;
+      /**
+       * Format: date-time
+       * @description When its time runs out, while the timeout applies.
+       */
+      expires_at?: string | null;
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /** @description The key that it was started with. */
+      idempotency_key?: string | null;
+      /** @description The subject of the token that started it. */
+      owner: string;
+      /** @description Its state. `completed` and `compensated` are final. */
+      status: components["schemas"]["SagaStatus"] | string;
+      /** @description The step at which it is, until it has ended. */
+      step?: string | null;
+      /** @description Its steps, in order. */
+      steps: components["schemas"]["SagaStepView"][];
+      /** @description Why it is stuck. */
+      stuck_reason?: components["schemas"]["SagaStuckReason"] | string | null;
+      waiting_for?: components["schemas"]["WaitingFor"] | null;
+    };
+    /** @description A run that a caller has started. */
+    ScheduleFiredView: {
+      /**
+       * Format: uuid
+       * @description Its message.
+       */
+      message_id: string;
+    };
+    /**
+     * @description A schedule. It needs either `cron` or `every_seconds`.
+     * @example {
+     *       "cron": "30 2 * * *",
+     *       "message": {
+     *         "content": {},
+     *         "message_type": "report.build",
+     *         "target_service": "demo"
+     *       },
+     *       "time_zone": "Europe/Berlin"
+     *     }
+     */
+    ScheduleInput: {
+      /** @description Of the runs that are more than 60 seconds late, `last` sends the newest, and `none` none; default `last`. */
+      catch_up?: components["schemas"]["CatchUpPolicy"] | null;
+      /** @description Minute, hour, day of month, month and day of week; or `@hourly`, `@daily`, `@weekly`, `@monthly` or `@yearly`. */
+      cron?: string | null;
+      /** @description Whether it fires by itself. If left out, a new schedule is enabled, and an existing one stays as it is. */
+      enabled?: boolean | null;
+      /**
+       * Format: int32
+       * @description It fires at the multiples of this interval since 1970-01-01T00:00:00Z.
+       */
+      every_seconds?: number | null;
+      /** @description Names the manifest that manages it. If left out, an existing schedule keeps its label. */
+      label?: string | null;
+      /** @description What it sends; at most 64 KiB. */
+      message: components["schemas"]["ScheduleMessage"];
+      /** @description `skip` leaves a run out while the last message is open; default `allow`. */
+      overlap?: components["schemas"]["OverlapPolicy"] | null;
+      /** @description The IANA time zone of `cron`; default `UTC`. */
+      time_zone?: string | null;
+    };
+    /** @description The message of a schedule. The fields are those of any message. */
+    ScheduleMessage: {
+      /** @description Any JSON. */
+      content: unknown;
+      /** @description Keep the target's response as the message's `reply`. */
+      keep_reply?: boolean | null;
+      /**
+       * Format: int32
+       * @description Retries after the first attempt; default: the service's setting, or else the hub's.
+       */
+      max_retries?: number | null;
+      /** @description Type of the message. */
+      message_type: string;
+      /** @description Without a `correlation_id`, each message gets `schedule:NAME`. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      /** @description With a key, a run waits until the one before it has ended. */
+      ordering_key?: string | null;
+      /**
+       * Format: int32
+       * @description Messages with higher priority go first within a target; default 4.
+       */
+      priority?: number | null;
+      /** @description Sending service: the token's own, which is also the default. The schedule belongs to it. */
+      sender_service?: string;
+      /** @description Target service. Required, unless there is a `topic`. */
+      target_service?: string | null;
+      /** @description The topic to publish to. */
+      topic?: string | null;
+      /**
+       * Format: int64
+       * @description No delivery attempt starts later than this after the schedule has fired.
+       */
+      ttl_seconds?: number | null;
+    };
+    /** @description The run of a schedule that has sent a message. */
+    ScheduleOrigin: {
+      /** @description The schedule. */
+      name: string;
+      /**
+       * Format: date-time
+       * @description When the run was due, in the schedule's time zone.
+       */
+      scheduled_at: string;
+    };
+    /** @description A page of schedules, sorted by name. */
+    SchedulePage: {
+      /** @description The schedules. */
+      items: components["schemas"]["ScheduleView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /** @description A run of a schedule. */
+    ScheduleRunView: {
+      /**
+       * Format: uuid
+       * @description Its message.
+       */
+      message_id: string;
+      /**
+       * Format: date-time
+       * @description When it was due.
+       */
+      scheduled_at: string;
+      /** @description The state of the message, which may lag. Absent if the store does not have it, or does not answer. */
+      status?: components["schemas"]["MessageStatus"] | string | null;
+    };
+    /** @description A run that was left out. */
+    ScheduleSkipView: {
+      /** @description Why it was left out. */
+      reason: components["schemas"]["SkipReason"] | string;
+      /**
+       * Format: date-time
+       * @description When it was due.
+       */
+      scheduled_at: string;
+    };
+    /** @description A schedule. Its times have the offset of its time zone. */
+    ScheduleView: {
+      /** @description What happens to runs that are more than 60 seconds late. */
+      catch_up: components["schemas"]["CatchUpPolicy"] | string;
+      /** @description True if the token may not see what the message says: `content` is null, and `metadata` is left out. */
+      contents_hidden?: boolean;
+      /** @description Its cron expression. */
+      cron?: string | null;
+      /** @description Whether it fires by itself. */
+      enabled: boolean;
+      /**
+       * Format: int32
+       * @description Its interval.
+       */
+      every_seconds?: number | null;
+      /** @description Names the manifest that manages it. */
+      label?: string | null;
+      last_run?: components["schemas"]["ScheduleRunView"] | null;
+      last_skip?: components["schemas"]["ScheduleSkipView"] | null;
+      /** @description What it sends. */
+      message: components["schemas"]["ScheduleMessage"];
+      /** @description Its name. */
+      name: string;
+      /** @description The times of the next five runs, in RFC 3339; empty while it is disabled. */
+      next_runs: string[];
+      /** @description Whether a run is sent while the last message is open. */
+      overlap: components["schemas"]["OverlapPolicy"] | string;
+      /** @description The time zone of `cron`. */
+      time_zone?: string | null;
+    };
+    /**
      * @description The next signing secret.
      * @example {}
      */
@@ -2772,6 +3224,11 @@ export interface components {
      * @enum {string}
      */
     Severity: "notice" | "warning" | "critical";
+    /**
+     * @description Why a run was left out.
+     * @enum {string}
+     */
+    SkipReason: "overlap" | "missed";
     /** @description A participant that did not follow the decision. */
     SplitView: {
       /** @description Its branch. */
@@ -3132,7 +3589,7 @@ export interface components {
       stand: components["schemas"]["StandView"] | string;
     };
     /**
-     * @description What a message waits for.
+     * @description What a message or a saga waits for.
      * @enum {string}
      */
     WaitReason:
@@ -3154,7 +3611,8 @@ export interface components {
       | "ack"
       | "consumer"
       | "ordering_key"
-      | "fan_out";
+      | "fan_out"
+      | "operator";
     /** @description What a message waits for. */
     WaitingFor: {
       /**

@@ -8,6 +8,7 @@ import { isDeepStrictEqual, promisify } from "node:util";
 
 import { Hub } from "./hub.js";
 import type { Receiver } from "./receiver.js";
+import { SAGA_ACTIVE } from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
 
@@ -74,22 +75,28 @@ export class HubServer {
     return (await promisify(execFile)(findProgram(), args, { env: { ...process.env, ...this.env } })).stdout;
   }
 
-  /** Waits until no registered service or topic has an open message. Held messages do not count. */
+  /** Waits until no saga runs, and no service or topic has an open message, except held ones. */
   async waitUntilIdle({ timeoutMs = 30_000 } = {}): Promise<void> {
     const operator = this.client("operator");
     const deadline = performance.now() + timeoutMs;
     let previous: unknown;
     for (;;) {
+      const sagas = [];
+      for (const status of SAGA_ACTIVE) {
+        sagas.push(...(await operator.call<Schemas["SagaPage"]>("GET", `/sagas?status=${status}`)).items);
+      }
       const { items } = await operator.call<Schemas["ServicePage"]>("GET", "/services?limit=1000");
       const backlogs = await Promise.all(
         items.map(({ name }) => operator.call<Schemas["BacklogView"]>("GET", `/services/${name}/backlog`)),
       );
       const open = backlogs
         .filter(({ depth }) => depth > 0)
-        .map(({ service, depth }) => `${service}: ${depth}`);
+        .map(({ service, depth }) => `${service}: ${depth}`)
+        .concat(sagas.map(({ id }) => `saga ${id}`));
       // A handler may send to a service that was read already, so only two equal readings count.
       if (open.length === 0 && isDeepStrictEqual(backlogs, previous)) return;
-      if (performance.now() > deadline) throw new Error(`messages are still open: ${open.join(", ")}`);
+      if (performance.now() > deadline)
+        throw new Error(`messages or sagas are still open: ${open.join(", ")}`);
       previous = backlogs;
       await sleep(POLL_MS);
     }

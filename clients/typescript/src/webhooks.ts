@@ -93,5 +93,9 @@ function cloudEvent(headers: HeaderValues, content: unknown): Envelope {
     ordering_key: optional("orderingkey"),
     topic: optional("topic"),
     publication_id: optional("publicationid"),
+    schedule:
+      "ce-schedule" in headers
+        ? { name: attribute("schedule"), scheduled_at: attribute("scheduledat") }
+        : undefined,
   };
 }

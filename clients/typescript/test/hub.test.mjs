@@ -45,6 +45,37 @@ test("the client sends in every way", async () => {
   assert.deepEqual(seen.sort(), ["committed", "large", "published", "requested", "sent"]);
 });
 
+test("a saga starts once for its key, and outlasts the wait for it", async () => {
+  const hub = await pullService("saga");
+  const steps = [{ name: "pay", target_service: "saga", action: { message_type: "pay", content: null } }];
+  const options = { idempotencyKey: "order-7", timeoutSeconds: 600 };
+  const id = await hub.startSaga(steps, options);
+  assert.equal(await hub.startSaga(steps, options), id);
+  const open = await hub.waitForSaga(id, { timeoutMs: 100 });
+  assert.equal(open.status, "running");
+  assert.equal(Date.parse(open.expires_at) - Date.parse(open.created_at), 600_000);
+  await assert.rejects(server.waitUntilIdle({ timeoutMs: 100 }), new RegExp(id));
+
+  server.consume(
+    "saga",
+    new Receiver().on("pay", () => 7),
+  );
+  const ended = await hub.waitForSaga(id);
+  assert.deepEqual([ended.status, ended.steps[0].reply], ["completed", 7]);
+});
+
+test("a schedule belongs to the client's service, and shows its next runs", async () => {
+  const hub = await pullService("reports");
+  const message = { target_service: "reports", message_type: "build", content: null };
+  const schedule = await hub.setSchedule("leap", {
+    cron: "30 2 29 2 *",
+    time_zone: "Europe/Berlin",
+    message,
+  });
+  assert.equal(schedule.message.sender_service, "reports");
+  assert.match(schedule.next_runs[0], /-02-29T02:30:00\+01:00$/);
+});
+
 test("a refusal has its code, fields and cure", async () => {
   const error = await server
     .client("a")

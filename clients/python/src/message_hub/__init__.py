@@ -14,7 +14,7 @@ from ._errors import (
     UnknownOutcomeError,
 )
 from ._inbox import Inbox, MemoryInbox
-from ._message import Message, Reject, Retry
+from ._message import Message, Reject, Retry, SagaContext, ScheduleRun
 from ._participant import Branch, Participant
 from ._receiver import Receiver
 
@@ -40,6 +40,8 @@ __all__ = [
     "Retry",
     "RolledBackError",
     "SQLiteDatabase",
+    "SagaContext",
+    "ScheduleRun",
     "ServiceSettings",
     "Transaction",
     "UnknownOutcomeError",

@@ -16,7 +16,7 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport
-from .types import RegisteredView
+from .types import RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
 
 
 class AsyncHub:
@@ -125,6 +125,32 @@ class AsyncHub:
         transaction = Transaction(self.service)
         yield transaction
         transaction.result = await self._transport.run(transaction._commit_call(metadata, idempotency_key))
+
+    async def start_saga(
+        self,
+        steps: Sequence[SagaStepInput],
+        *,
+        timeout_seconds: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> str:
+        """Starts a saga. Returns its id once it is durable; the hub runs it from there."""
+        saga = await self._transport.run(
+            _calls.start_saga(self.service, steps, timeout_seconds, idempotency_key)
+        )
+        return str(saga["id"])
+
+    async def wait_for_saga(self, saga_id: str, *, timeout: float = 30) -> SagaView:
+        """Returns a saga once it has ended or is stuck, or else after `timeout` seconds. Check its status."""
+        for call in _calls.saga_polls(saga_id, timeout):
+            saga: SagaView = await self._transport.run(call)
+            if saga["status"] not in _calls.SAGA_ACTIVE:
+                break
+        return saga
+
+    async def set_schedule(self, name: str, **schedule: Unpack[ScheduleInput]) -> ScheduleView:
+        """Creates or replaces a schedule of this service. Its fields are those of the REST API."""
+        view: ScheduleView = await self._transport.run(_calls.set_schedule(self.service, name, schedule))
+        return view
 
     async def call(
         self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None

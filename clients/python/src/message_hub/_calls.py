@@ -3,7 +3,7 @@
 import math
 import secrets
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, TypedDict
@@ -17,12 +17,17 @@ from .types import (
     InstanceInput,
     RegisteredView,
     RetryInput,
+    SagaStepInput,
+    ScheduleInput,
     TransactionsInput,
 )
 
 _MAX_WAIT = 60
 # Time for the hub to store a request, before it begins to wait for the reply.
 _ACCEPT_TIME = 3
+
+# The statuses in which a saga moves by itself.
+SAGA_ACTIVE = ("running", "compensating")
 
 
 class MessageOptions(TypedDict, total=False):
@@ -110,6 +115,30 @@ def subscribe(
         path("topics", topic, "subscriptions", service),
         {"message_types": message_types, "metadata": metadata},
     )
+
+
+def start_saga(
+    sender: str, steps: Sequence[SagaStepInput], timeout_seconds: int | None, key: str | None
+) -> Call:
+    body = {"sender_service": sender, "timeout_seconds": timeout_seconds, "steps": steps}
+    return Call("POST", "/sagas", body, new_key() if key is None else str(key))
+
+
+def saga_polls(saga_id: str, timeout: float) -> Iterator[Call]:
+    """At least one long poll, and more until the timeout. Short ones leave time to fail over."""
+    if timeout <= 0:
+        raise ValueError("timeout must be more than 0 seconds")
+    deadline = time.monotonic() + timeout
+    left = timeout
+    while left > 0:
+        wait = math.ceil(min(left, timeout / 3, _MAX_WAIT))
+        yield Call("GET", f"{path('sagas', saga_id)}?wait={wait}", wait=wait)
+        left = deadline - time.monotonic()
+
+
+def set_schedule(sender: str, name: str, schedule: ScheduleInput) -> Call:
+    body = {**schedule, "message": {"sender_service": sender, **schedule.get("message", {})}}
+    return Call("PUT", path("schedules", name), body)
 
 
 def register(service: str, url: str | None, settings: ServiceSettings) -> Call:

@@ -17,7 +17,7 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport, Transport
-from .types import RegisteredView
+from .types import RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
 
 
 class Hub:
@@ -137,6 +137,30 @@ class Hub:
         transaction = Transaction(self.service)
         yield transaction
         transaction.result = self._transport.run(transaction._commit_call(metadata, idempotency_key))
+
+    def start_saga(
+        self,
+        steps: Sequence[SagaStepInput],
+        *,
+        timeout_seconds: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> str:
+        """Starts a saga. Returns its id once it is durable; the hub runs it from there."""
+        saga = self._transport.run(_calls.start_saga(self.service, steps, timeout_seconds, idempotency_key))
+        return str(saga["id"])
+
+    def wait_for_saga(self, saga_id: str, *, timeout: float = 30) -> SagaView:
+        """Returns a saga once it has ended or is stuck, or else after `timeout` seconds. Check its status."""
+        for call in _calls.saga_polls(saga_id, timeout):
+            saga: SagaView = self._transport.run(call)
+            if saga["status"] not in _calls.SAGA_ACTIVE:
+                break
+        return saga
+
+    def set_schedule(self, name: str, **schedule: Unpack[ScheduleInput]) -> ScheduleView:
+        """Creates or replaces a schedule of this service. Its fields are those of the REST API."""
+        view: ScheduleView = self._transport.run(_calls.set_schedule(self.service, name, schedule))
+        return view
 
     def call(self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None) -> Any:
         """Makes any call below `/api/v1`. `message_hub.types` describes the bodies."""

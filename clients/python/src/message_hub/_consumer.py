@@ -139,9 +139,11 @@ class Consumer:
                     return
 
     async def _ack(self, message: Message, reply: str) -> None:
-        if reply == NO_REPLY:
+        is_too_large = len(reply.encode()) > _MAX_REPLY_BYTES
+        # A saga drops a long reply anyway, and would take a rejection to mean that the step is not done.
+        if reply == NO_REPLY or (is_too_large and message.saga):
             await self._ack_in_batch(message.id)
-        elif len(reply.encode()) > _MAX_REPLY_BYTES:
+        elif is_too_large:
             await self._nack(message, Reject("the handler succeeded, but its reply is over 64 KiB"))
         else:
             await self._transport.run(

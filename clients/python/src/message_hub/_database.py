@@ -1,4 +1,4 @@
-"""The SDK's tables in the service's own database: handled messages, held messages and branches."""
+"""The SDK's tables in the service's own database: handled and held messages, branches and saga steps."""
 
 import inspect
 import json
@@ -8,10 +8,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from ._batches import Outbox
-from ._message import Message, encode_reply
+from ._message import Message, encode_reply, raise_if_error
+from ._saga_steps import run_step
 
 if TYPE_CHECKING:
     from ._client import Hub
@@ -33,6 +35,7 @@ _TABLES = {
     "hub_outbox": "message_id TEXT PRIMARY KEY, state TEXT NOT NULL DEFAULT 'committed'",
     "hub_branch": "tx_id TEXT, branch_id TEXT, state TEXT NOT NULL, epoch BIGINT NOT NULL,"
     " deadline TEXT NOT NULL, metadata TEXT NOT NULL, reason TEXT, PRIMARY KEY (tx_id, branch_id)",
+    "hub_saga_step": "saga_id TEXT, step TEXT, state TEXT NOT NULL, reply TEXT, PRIMARY KEY (saga_id, step)",
 }
 
 
@@ -60,10 +63,22 @@ class Database(ABC, Generic[ConnectionT]):
                 self._query(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", message_id)
 
     def once(self, handler: Callable[[Message, ConnectionT], object]) -> Callable[[Message], Any]:
-        """Runs a handler in one transaction with the record of its message. A repeat gets the first reply."""
+        """Runs a handler in one transaction with the record of its message. A repeat gets the first reply.
+
+        In a saga, the record is that of the step. So a compensation runs only after its action, and an
+        action never after its compensation. Use it for both handlers.
+        """
         require_sync(handler)
 
         def run(message: Message) -> Any:
+            if message.saga:
+                with self.transaction() as connection:
+                    query = partial(self._query, connection)
+                    result = run_step(query, message, message.saga, lambda one: handler(one, connection))
+                # Only now, because a refusal must be committed, too.
+                raise_if_error(result)
+                return result
+
             with self.transaction() as connection:
                 # The update locks the row against a concurrent repeat.
                 [(reply,)] = self._query(
@@ -87,6 +102,7 @@ class Database(ABC, Generic[ConnectionT]):
         with self.transaction() as connection:
             self._query(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff)
             self._query(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff)
+            self._query(connection, "DELETE FROM hub_saga_step WHERE updated_at < ?", cutoff)
             self._query(
                 connection, "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'", cutoff
             )

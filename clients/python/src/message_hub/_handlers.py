@@ -68,7 +68,7 @@ class Handlers:
         for pattern, handler in self._by_pattern.items():
             if re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), message_type):
                 return handler
-        logger.warning("no handler for the type %r: the message becomes a dead letter", message_type)
+        logger.warning("no handler for the type %r: the message is rejected", message_type)
         raise Reject(f"no handler for the type {message_type}")
 
     @contextmanager

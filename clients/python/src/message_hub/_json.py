@@ -4,6 +4,7 @@ import json
 from datetime import date
 from decimal import Decimal
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 
 def dumps(value: object) -> str:
@@ -14,7 +15,7 @@ def dumps(value: object) -> str:
 
 
 def _encode(value: object) -> str:
-    if isinstance(value, UUID | Decimal):
+    if isinstance(value, UUID | Decimal | ZoneInfo):
         return str(value)
     if isinstance(value, date):
         return value.isoformat()

@@ -3,9 +3,27 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal
 
 from ._json import dumps
+
+
+@dataclass(frozen=True)
+class SagaContext:
+    """The step of a saga that a message does or undoes. `replies` has those of the actions, by step."""
+
+    id: str
+    step: str
+    phase: Literal["action", "compensation"]
+    replies: dict[str, Any]
+
+
+@dataclass(frozen=True)
+class ScheduleRun:
+    """The run that has sent a message. `scheduled_at` has the offset of the schedule's time zone."""
+
+    name: str
+    scheduled_at: datetime
 
 
 @dataclass(frozen=True)
@@ -23,6 +41,8 @@ class Message:
     topic: str | None = None
     publication_id: str | None = None
     traceparent: str | None = None
+    saga: SagaContext | None = None
+    schedule: ScheduleRun | None = None
 
 
 class Retry(Exception):
@@ -34,24 +54,31 @@ class Retry(Exception):
 
 
 class Reject(Exception):
-    """Raise it with a reason to make the message a dead letter, or to vote no on a transaction."""
+    """Raise it with a reason to make the message a dead letter, or to say no in a transaction or saga."""
 
 
 def from_envelope(envelope: Mapping[str, Any]) -> Message:
+    saga, schedule = envelope.get("saga"), envelope.get("schedule")
     return Message(
         id=envelope["id"],
         type=envelope["message_type"],
         content=envelope["content"],
         sender=envelope["sender_service"],
         metadata=envelope["metadata"],
-        # Python 3.10 does not read the Z.
-        created_at=datetime.fromisoformat(envelope["created_at"].replace("Z", "+00:00")),
+        created_at=_parse_time(envelope["created_at"]),
         attempt=envelope["attempt"],
         ordering_key=envelope.get("ordering_key"),
         topic=envelope.get("topic"),
         publication_id=envelope.get("publication_id"),
         traceparent=envelope.get("traceparent"),
+        saga=SagaContext(saga["id"], saga["step"], saga["phase"], saga["replies"]) if saga else None,
+        schedule=ScheduleRun(schedule["name"], _parse_time(schedule["scheduled_at"])) if schedule else None,
     )
+
+
+def _parse_time(text: str) -> datetime:
+    # Python 3.10 does not read the Z.
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
 
 
 NO_REPLY = "null"

@@ -82,4 +82,7 @@ def _cloud_event(headers: dict[str, str], content: object) -> dict[str, Any]:
         "ordering_key": event.get("orderingkey"),
         "topic": event.get("topic"),
         "publication_id": event.get("publicationid"),
+        "schedule": {"name": event["schedule"], "scheduled_at": event["scheduledat"]}
+        if "schedule" in event
+        else None,
     }

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from typing_extensions import Self
 
+from ._calls import SAGA_ACTIVE
 from ._client import Hub
 from ._receiver import Receiver
 
@@ -73,17 +74,22 @@ class HubServer:
         return done.stdout
 
     def wait_until_idle(self, timeout: float = 30) -> None:
-        """Waits until no registered service or topic has an open message. Held messages do not count."""
+        """Waits until no saga runs, and no service or topic has an open message, except held ones."""
         deadline = time.monotonic() + timeout
         previous = None
         while True:
+            sagas = [
+                saga["id"]
+                for status in SAGA_ACTIVE
+                for saga in self._operator.call("GET", f"/sagas?status={status}")["items"]
+            ]
             backlogs = self._backlogs()
             open_messages = {name: depth for name, (depth, _) in backlogs.items() if depth}
             # A handler may send to a service that was read already, so only two equal readings count.
-            if not open_messages and backlogs == previous:
+            if not open_messages and not sagas and backlogs == previous:
                 return
             if time.monotonic() > deadline:
-                raise TimeoutError(f"messages are still open: {open_messages}")
+                raise TimeoutError(f"messages or sagas are still open: {open_messages or sagas}")
             previous = backlogs
             time.sleep(_POLL_INTERVAL)
 

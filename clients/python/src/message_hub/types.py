@@ -126,6 +126,9 @@ class BreakerSettings(TypedDict):
     window_s: int
 
 
+CatchUpPolicy: TypeAlias = Literal['last', 'none']
+
+
 CauseView: TypeAlias = Literal['consecutive', 'failure_rate', 'slow_rate']
 
 
@@ -166,24 +169,6 @@ class CountsView(TypedDict):
 DeadReason: TypeAlias = Literal[
     'gone', 'rejected', 'exhausted', 'too_old', 'no_target', 'backlog_full'
 ]
-
-
-class DeliveredMessage(TypedDict):
-    """
-    A message, as its target gets it.
-    """
-
-    attempt: int
-    content: Any
-    created_at: str
-    id: str
-    message_type: str
-    metadata: dict[str, Any]
-    ordering_key: NotRequired[str | None]
-    publication_id: NotRequired[str | None]
-    sender_service: str
-    target_service: str
-    topic: NotRequired[str | None]
 
 
 DeliveryMode: TypeAlias = Literal['push', 'pull']
@@ -472,6 +457,12 @@ class NackInput(TypedDict):
 NodeRole: TypeAlias = Literal['voter', 'learner']
 
 
+OpenSagaStatus: TypeAlias = Literal['running', 'compensating', 'stuck']
+
+
+OverlapPolicy: TypeAlias = Literal['allow', 'skip']
+
+
 class ParticipantInput(TypedDict):
     """
     A participant, and how to call it.
@@ -543,27 +534,6 @@ class ReceiveInput(TypedDict):
     lease_seconds: NotRequired[int | None]
     max: NotRequired[int | None]
     wait_seconds: NotRequired[int | None]
-
-
-class ReceivedMessage(TypedDict):
-    """
-    A message under a lease: the body that a push would send, with the end of the lease.
-    """
-
-    attempt: int
-    content: Any
-    created_at: str
-    id: str
-    lease_until: str
-    message_type: str
-    metadata: dict[str, Any]
-    ordering_key: NotRequired[str | None]
-    publication_id: NotRequired[str | None]
-    sender_service: str
-    target_service: str
-    topic: NotRequired[str | None]
-    traceparent: NotRequired[str | None]
-    tracestate: NotRequired[str | None]
 
 
 class RenewInput(TypedDict):
@@ -675,6 +645,130 @@ class RoutesView(TypedDict):
     service: str
 
 
+SagaCause: TypeAlias = Literal['rejected', 'failed', 'timeout', 'aborted']
+
+
+class SagaMessageInput(TypedDict):
+    """
+    The action or the compensation of a step. The fields are those of any message.
+    """
+
+    content: Any
+    max_retries: NotRequired[int | None]
+    message_type: str
+    metadata: NotRequired[dict[str, Any] | None]
+    priority: NotRequired[int | None]
+
+
+SagaMessageOutcome: TypeAlias = Literal['delivered', 'rejected', 'not_sent', 'failed']
+
+
+SagaPhase: TypeAlias = Literal['action', 'compensation']
+
+
+SagaResolution: TypeAlias = Literal['done', 'failed']
+
+
+class SagaResolutionView(TypedDict):
+    """
+    An operator's decision about a stuck saga.
+    """
+
+    by: str
+    note: str
+    outcome: SagaResolution | str
+
+
+class SagaResolveInput(TypedDict):
+    """
+    What an operator has found, or done by hand.
+    """
+
+    note: str
+    outcome: SagaResolution
+    step: NotRequired[str | None]
+
+
+SagaStatus: TypeAlias = Literal[
+    'running', 'compensating', 'stuck', 'completed', 'compensated'
+]
+
+
+class SagaStepInput(TypedDict):
+    """
+    A step of a saga.
+    """
+
+    action: SagaMessageInput
+    compensation: NotRequired[SagaMessageInput | None]
+    name: str
+    pivot: NotRequired[bool | None]
+    target_service: str
+
+
+SagaStepStatus: TypeAlias = Literal[
+    'pending',
+    'running',
+    'done',
+    'rejected',
+    'failed',
+    'compensating',
+    'compensated',
+    'stuck',
+    'skipped',
+]
+
+
+SagaStuckReason: TypeAlias = Literal[
+    'pivot_unknown', 'action_failed', 'compensation_failed', 'restored'
+]
+
+
+class ScheduleFiredView(TypedDict):
+    """
+    A run that a caller has started.
+    """
+
+    message_id: str
+
+
+class ScheduleMessage(TypedDict):
+    """
+    The message of a schedule. The fields are those of any message.
+    """
+
+    content: Any
+    keep_reply: NotRequired[bool | None]
+    max_retries: NotRequired[int | None]
+    message_type: str
+    metadata: NotRequired[dict[str, Any] | None]
+    ordering_key: NotRequired[str | None]
+    priority: NotRequired[int | None]
+    sender_service: NotRequired[str]
+    target_service: NotRequired[str | None]
+    topic: NotRequired[str | None]
+    ttl_seconds: NotRequired[int | None]
+
+
+class ScheduleOrigin(TypedDict):
+    """
+    The run of a schedule that has sent a message.
+    """
+
+    name: str
+    scheduled_at: str
+
+
+class ScheduleRunView(TypedDict):
+    """
+    A run of a schedule.
+    """
+
+    message_id: str
+    scheduled_at: str
+    status: NotRequired[MessageStatus | str | None]
+
+
 class SecretInput(TypedDict):
     """
     The next signing secret.
@@ -722,6 +816,9 @@ class SessionView(TypedDict):
 
 
 Severity: TypeAlias = Literal['notice', 'warning', 'critical']
+
+
+SkipReason: TypeAlias = Literal['overlap', 'missed']
 
 
 class SplitView(TypedDict):
@@ -892,6 +989,7 @@ WaitReason: TypeAlias = Literal[
     'consumer',
     'ordering_key',
     'fan_out',
+    'operator',
 ]
 
 
@@ -1373,41 +1471,6 @@ class MessageOutcomeView(TypedDict):
     status: MessageStatus | str
 
 
-class MessageView(TypedDict):
-    """
-    A message with its current state.
-    """
-
-    attempts: NotRequired[list[AttemptView] | None]
-    content: Any
-    contents_hidden: NotRequired[bool]
-    copies: NotRequired[list[CopyView] | None]
-    created_at: str
-    dead_at: NotRequired[str | None]
-    deliver_at: NotRequired[str | None]
-    error_message: str | None
-    expires_at: NotRequired[str | None]
-    held_back_by: NotRequired[HeldBackBy | str | None]
-    id: str
-    keep_reply: NotRequired[bool]
-    max_retries: NotRequired[int | None]
-    message_type: str
-    metadata: NotRequired[dict[str, Any] | None]
-    ordering_key: NotRequired[str | None]
-    priority: int
-    processed_at: str | None
-    publication_id: NotRequired[str | None]
-    reason: NotRequired[DeadReason | str | None]
-    reply: NotRequired[ReplyView | None]
-    retry_at: NotRequired[str | None]
-    retry_count: int
-    sender_service: str
-    status: MessageStatus | str
-    target_service: str
-    topic: NotRequired[str | None]
-    waiting_for: NotRequired[WaitingFor | None]
-
-
 class NodeView(TypedDict):
     """
     A node.
@@ -1509,14 +1572,6 @@ Problem = TypedDict(
 )
 
 
-class ReceivedBatch(TypedDict):
-    """
-    The messages that a consumer has received.
-    """
-
-    messages: list[ReceivedMessage]
-
-
 class RegistrationInput(TypedDict):
     """
     A service to register, or to update. `{"name", "url"}` is enough.
@@ -1536,6 +1591,155 @@ class RegistrationInput(TypedDict):
     transactions: NotRequired[TransactionsInput | None]
     url: NotRequired[str | None]
     version: NotRequired[str | None]
+
+
+class SagaContext(TypedDict):
+    """
+    What a participant learns about a saga.
+    """
+
+    id: str
+    phase: SagaPhase | str
+    replies: dict[str, Any]
+    step: str
+
+
+class SagaInput(TypedDict):
+    """
+    A saga to start. The whole body has at most 64 KiB.
+    """
+
+    sender_service: NotRequired[str | None]
+    steps: list[SagaStepInput]
+    timeout_seconds: NotRequired[int | None]
+
+
+class SagaItem(TypedDict):
+    """
+    An open saga in a list.
+    """
+
+    created_at: str
+    id: str
+    owner: str
+    status: OpenSagaStatus | str
+    step: str
+    stuck_reason: NotRequired[SagaStuckReason | str | None]
+    target_service: str
+    updated_at: str
+
+
+class SagaMessageView(TypedDict):
+    """
+    A message of a saga. The saga keeps this much after the message is deleted.
+    """
+
+    content: NotRequired[Any]
+    created_at: str
+    error_message: NotRequired[str | None]
+    id: str
+    message_type: str
+    number: int
+    outcome: NotRequired[SagaMessageOutcome | str | None]
+    phase: SagaPhase | str
+    reply: NotRequired[Any]
+    resolution: NotRequired[SagaResolutionView | None]
+
+
+class SagaOrigin(TypedDict):
+    """
+    The step of a saga that a message belongs to.
+    """
+
+    id: str
+    phase: SagaPhase | str
+    step: str
+
+
+class SagaPage(TypedDict):
+    """
+    A page of open sagas, oldest first.
+    """
+
+    items: list[SagaItem]
+    next_cursor: str | None
+
+
+class SagaStepView(TypedDict):
+    """
+    A step of a saga.
+    """
+
+    messages: list[SagaMessageView]
+    name: str
+    pivot: bool
+    reply: Any
+    status: SagaStepStatus | str
+    target_service: str
+
+
+class SagaView(TypedDict):
+    """
+    A saga.
+    """
+
+    abortable: bool
+    cause: NotRequired[SagaCause | str | None]
+    created_at: str
+    ended_at: NotRequired[str | None]
+    expires_at: NotRequired[str | None]
+    id: str
+    idempotency_key: NotRequired[str | None]
+    owner: str
+    status: SagaStatus | str
+    step: NotRequired[str | None]
+    steps: list[SagaStepView]
+    stuck_reason: NotRequired[SagaStuckReason | str | None]
+    waiting_for: NotRequired[WaitingFor | None]
+
+
+class ScheduleInput(TypedDict):
+    """
+    A schedule. It needs either `cron` or `every_seconds`.
+    """
+
+    catch_up: NotRequired[CatchUpPolicy | None]
+    cron: NotRequired[str | None]
+    enabled: NotRequired[bool | None]
+    every_seconds: NotRequired[int | None]
+    label: NotRequired[str | None]
+    message: ScheduleMessage
+    overlap: NotRequired[OverlapPolicy | None]
+    time_zone: NotRequired[str | None]
+
+
+class ScheduleSkipView(TypedDict):
+    """
+    A run that was left out.
+    """
+
+    reason: SkipReason | str
+    scheduled_at: str
+
+
+class ScheduleView(TypedDict):
+    """
+    A schedule. Its times have the offset of its time zone.
+    """
+
+    catch_up: CatchUpPolicy | str
+    contents_hidden: NotRequired[bool]
+    cron: NotRequired[str | None]
+    enabled: bool
+    every_seconds: NotRequired[int | None]
+    label: NotRequired[str | None]
+    last_run: NotRequired[ScheduleRunView | None]
+    last_skip: NotRequired[ScheduleSkipView | None]
+    message: ScheduleMessage
+    name: str
+    next_runs: list[str]
+    overlap: OverlapPolicy | str
+    time_zone: NotRequired[str | None]
 
 
 class ServiceView(TypedDict):
@@ -1708,6 +1912,26 @@ class ClusterView(TypedDict):
     upgrade: UpgradeView
 
 
+class DeliveredMessage(TypedDict):
+    """
+    A message, as its target gets it.
+    """
+
+    attempt: int
+    content: Any
+    created_at: str
+    id: str
+    message_type: str
+    metadata: dict[str, Any]
+    ordering_key: NotRequired[str | None]
+    publication_id: NotRequired[str | None]
+    saga: NotRequired[SagaContext | None]
+    schedule: NotRequired[ScheduleOrigin | None]
+    sender_service: str
+    target_service: str
+    topic: NotRequired[str | None]
+
+
 class InstanceHealth(TypedDict):
     """
     Health of an instance.
@@ -1732,23 +1956,64 @@ class JobPage(TypedDict):
     items: list[JobView]
 
 
-class JobPreview(TypedDict):
+class MessageView(TypedDict):
     """
-    What a job would take now.
-    """
-
-    matched: int
-    more: bool
-    newest: list[MessageView]
-
-
-class MessagePage(TypedDict):
-    """
-    A page of messages, newest first, without their attempts.
+    A message with its current state.
     """
 
-    items: list[MessageView]
-    next_cursor: str | None
+    attempts: NotRequired[list[AttemptView] | None]
+    content: Any
+    contents_hidden: NotRequired[bool]
+    copies: NotRequired[list[CopyView] | None]
+    created_at: str
+    dead_at: NotRequired[str | None]
+    deliver_at: NotRequired[str | None]
+    error_message: str | None
+    expires_at: NotRequired[str | None]
+    held_back_by: NotRequired[HeldBackBy | str | None]
+    id: str
+    keep_reply: NotRequired[bool]
+    max_retries: NotRequired[int | None]
+    message_type: str
+    metadata: NotRequired[dict[str, Any] | None]
+    ordering_key: NotRequired[str | None]
+    priority: int
+    processed_at: str | None
+    publication_id: NotRequired[str | None]
+    reason: NotRequired[DeadReason | str | None]
+    reply: NotRequired[ReplyView | None]
+    retry_at: NotRequired[str | None]
+    retry_count: int
+    saga: NotRequired[SagaOrigin | None]
+    schedule: NotRequired[ScheduleOrigin | None]
+    sender_service: str
+    status: MessageStatus | str
+    target_service: str
+    topic: NotRequired[str | None]
+    waiting_for: NotRequired[WaitingFor | None]
+
+
+class ReceivedMessage(TypedDict):
+    """
+    A message under a lease: the body that a push would send, with the end of the lease.
+    """
+
+    attempt: int
+    content: Any
+    created_at: str
+    id: str
+    lease_until: str
+    message_type: str
+    metadata: dict[str, Any]
+    ordering_key: NotRequired[str | None]
+    publication_id: NotRequired[str | None]
+    saga: NotRequired[SagaContext | None]
+    schedule: NotRequired[ScheduleOrigin | None]
+    sender_service: str
+    target_service: str
+    topic: NotRequired[str | None]
+    traceparent: NotRequired[str | None]
+    tracestate: NotRequired[str | None]
 
 
 class RegisteredView(TypedDict):
@@ -1759,6 +2024,15 @@ class RegisteredView(TypedDict):
     revision: int
     secret: NotRequired[str | None]
     service: ServiceView
+
+
+class SchedulePage(TypedDict):
+    """
+    A page of schedules, sorted by name.
+    """
+
+    items: list[ScheduleView]
+    next_cursor: str | None
 
 
 class ServiceHealth(TypedDict):
@@ -1781,3 +2055,30 @@ class ServicePage(TypedDict):
 
     items: list[ServiceView]
     next_cursor: str | None
+
+
+class JobPreview(TypedDict):
+    """
+    What a job would take now.
+    """
+
+    matched: int
+    more: bool
+    newest: list[MessageView]
+
+
+class MessagePage(TypedDict):
+    """
+    A page of messages, newest first, without their attempts.
+    """
+
+    items: list[MessageView]
+    next_cursor: str | None
+
+
+class ReceivedBatch(TypedDict):
+    """
+    The messages that a consumer has received.
+    """
+
+    messages: list[ReceivedMessage]
