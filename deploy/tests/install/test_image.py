@@ -56,6 +56,20 @@ def test_any_user_may_run_it_on_a_volume_of_its_own(image: str) -> None:
         await_true("it is healthy", lambda: state(nodes[0], "Health.Status") == "healthy")
 
 
+def test_schedules_know_time_zones_without_the_files_of_the_system(image: str) -> None:
+    with removed_after("volume") as volumes, removed_after("container") as nodes:
+        volumes.append(run("docker", "volume", "create").strip())
+        nodes.append(start(image, f"{volumes[0]}:/data", "--tmpfs", "/usr/share/zoneinfo"))
+        await_true("it is healthy", lambda: state(nodes[0], "Health.Status") == "healthy")
+        hub = ("docker", "exec", "-e", f"MESSAGE_HUB_TOKEN={token(nodes[0])}", nodes[0], "message-hub")
+        run(*hub, "services", "register", "reports", "--mode", "pull")
+        timing = ("--cron", "30 2 1 7 *", "--time-zone", "Europe/Berlin")
+        shown = run(
+            *hub, "schedules", "set", "july", *timing, "--target", "reports", "--type", "t", "-o", "json"
+        )
+        assert json.loads(shown)["next_runs"][0].endswith("-07-01T02:30:00+02:00")
+
+
 def test_it_says_what_it_is(image: str) -> None:
     manifest = tomllib.loads((ROOT / "Cargo.toml").read_text())
     version = manifest["workspace"]["package"]["version"]

@@ -41,6 +41,10 @@ tests:
       # The participant followed the decision when it was called again.
       - series: hub_transaction_stuck_branches{job="message-hub", instance="a", service="story"}
         values: 0x200 1x8 0x30
+      - series: hub_sagas_open{job="message-hub", instance="a", status="running"}
+        values: 50x240
+      - series: hub_sagas_open{job="message-hub", instance="a", status="stuck"}
+        values: 0x200 1x8 0x30
       # A backup of the database takes a while.
       - series: hub_postgres_vacuum_lag_transactions{job="message-hub", instance="a"}
         values: 0x200 200000x30 0x8
@@ -69,6 +73,7 @@ tests:
       - {alertname: MessageHubBreakerOpen, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubTransactionsInDoubt, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubTransactionsStuck, eval_time: 52m, exp_alerts: []}
+      - {alertname: MessageHubSagasStuck, eval_time: 52m, exp_alerts: []}
       - {alertname: MessageHubRequestsFail, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubDiskLow, eval_time: 55m, exp_alerts: []}
       - {alertname: MessageHubVacuumHeldBack, eval_time: 55m, exp_alerts: []}
@@ -140,6 +145,10 @@ tests:
         values: 2x240
       - series: hub_transaction_stuck_branches{job="message-hub", instance="b", service="story"}
         values: 2x240
+      - series: hub_sagas_open{job="message-hub", instance="a", status="stuck"}
+        values: 3x240
+      - series: hub_sagas_open{job="message-hub", instance="b", status="stuck"}
+        values: 3x240
       - series: hub_postgres_vacuum_lag_transactions{job="message-hub", instance="a"}
         values: 250000x240
       - series: hub_http_requests_total{job="message-hub", instance="a", route="/api/v1/messages", status="202"}
@@ -215,6 +224,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, service: story}
             exp_annotations: {summary: "`story` did not follow the decision on 2 transactions"}
+      - alertname: MessageHubSagasStuck
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "3 sagas are stuck, and need an operator"}
       - alertname: MessageHubRequestsFail
         eval_time: 50m
         exp_alerts:

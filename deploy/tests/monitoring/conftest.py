@@ -49,6 +49,8 @@ def scene(stack: ExitStack, factory: pytest.TempPathFactory, name: str, environm
     begin = ("transactions", "begin", "--one-shot", "--participant", "story", "--participant", "character")
     command(nodes[0], *begin)
     use_patterns(nodes)
+    tick = ("--every", "1s", "--sender", "story", "--target", "character", "--type", "tick")
+    command(nodes[0], "schedules", "set", "tick", *tick)
     stack.enter_context(load(nodes, ["story", "character", "story", "billing", "search"]))
     prometheus = stack.enter_context(watching(folder / "prometheus", nodes))
     for shown in ("rate(hub_service_attempts_total[10s]) > 0", "hub_service_dead_letters > 0"):
@@ -69,6 +71,23 @@ def use_patterns(nodes: list[Node]) -> None:
         command(node, "messages", "nack", message["id"], "--attempt", "1", "--delay", "1h")
         command(node, "messages", "ack", message["id"])
         command(node, *send, "--target", "character", "--wait", "1m")
+
+
+def stuck_saga(node: Node, content: object = 1) -> str:
+    """Starts a saga whose service rejects the compensation, too. Returns its id once it is stuck."""
+    register(node, {"cards": Service(lambda _path: 422)})
+    step = {
+        "name": "pay",
+        "target_service": "cards",
+        "action": {"message_type": "charge", "content": content},
+        "compensation": {"message_type": "refund", "content": content},
+    }
+    file = node.data.parent / "saga.json"
+    file.write_text(json.dumps({"sender_service": "shop", "steps": [step]}))
+    saga = str(json.loads(command(node, "sagas", "start", "-f", str(file), "--output", "json"))["id"])
+    show = ("sagas", "get", saga, "--output", "json")
+    until("the saga is stuck", lambda: json.loads(command(node, *show))["status"] == "stuck")
+    return saga
 
 
 def register(node: Node, services: dict[str, Service]) -> None:

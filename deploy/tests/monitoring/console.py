@@ -25,8 +25,10 @@ PAGES = (
     "/dead-letters",
     "/services",
     "/topics",
+    "/schedules",
     "/breakers",
     "/transactions",
+    "/sagas",
     "/cluster",
     "/audit",
 )

@@ -16,7 +16,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, expect
 
-from conftest import register
+from conftest import register, stuck_saga
 from console import PAGES, Visitor, chromium, opened
 from hub import CALM, PROGRAM, Node, Service, cluster, command, nowhere, until
 
@@ -173,6 +173,19 @@ def test_a_missing_registration(browser: Browser, nodes: list[Node]) -> None:
     assert visitor.clicks <= 4
 
 
+def test_a_stuck_saga_is_found_from_the_overview_and_resolved(browser: Browser, nodes: list[Node]) -> None:
+    stuck_saga(nodes[0])
+    visitor = overview(browser, nodes[0], "saga is stuck")
+    visitor.click(visitor.page.locator("#list tbody a"))
+    expect(visitor.page.locator(".why")).to_contain_text("has not undone the step")
+    visitor.button("Resolve as done")
+    visitor.page.get_by_label("What you did or found").fill("refunded by bank transfer")
+    visitor.confirm()
+    expect(visitor.page.locator("h1")).to_have_text("Compensated")
+    expect(visitor.page.locator(".timeline")).to_contain_text("refunded by bank transfer")
+    assert visitor.clicks <= 4
+
+
 def test_a_message_is_found_by_its_order_number(browser: Browser, nodes: list[Node]) -> None:
     register(nodes[0], {"billing": Service()})
     message = send(nodes[1], "billing", number="B-77")
@@ -224,7 +237,11 @@ def everything(nodes: list[Node], publication: str) -> tuple[str, ...]:
     command(nodes[0], "services", "pause", "archive", "--reason", NASTY)
     begun = json.loads(command(nodes[0], "transactions", "begin", "--timeout", "10m", "--output", "json"))
     of_topic = (f"/messages/{publication}", "/services/news", "/services/printer")
-    return (*PAGES, f"/messages/{message}", "/services/archive", f"/transactions/{begun['id']}", *of_topic)
+    report = ("--cron", "@yearly", "--sender", "shop", "--target", "printer", "--type", NASTY)
+    command(nodes[0], "schedules", "set", "report", *report, "--content", json.dumps(NASTY))
+    command(nodes[0], "schedules", "run", "report")
+    others = (f"/transactions/{begun['id']}", f"/sagas/{stuck_saga(nodes[0], NASTY)}", "/schedules/report")
+    return (*PAGES, f"/messages/{message}", "/services/archive", *others, *of_topic)
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (360, "dark")])

@@ -26,6 +26,7 @@ OF_THE_CLUSTER = (
     "hub_raft_follower_lag_entries",
     "hub_rabbitmq_queue_messages",
     "hub_topic_",
+    "hub_sagas_open",
     "ALERTS",
 )
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from backends import begin_and_forget, servers
-from conftest import register
+from conftest import register, stuck_saga
 from hub import Node, Sender, Service, cluster, command, get, nowhere, until
 from prometheus import Prometheus, rules, watching
 
@@ -103,6 +103,11 @@ def test_a_participant_that_does_not_follow_the_decision(nodes: list[Node], prom
     register(nodes[0], {"hotel": Service(lambda path: 409 if path.endswith("/commit") else 200)})
     command_in_background(nodes[0], "transactions", "begin", "--one-shot", "--participant", "hotel")
     fires(prometheus, "MessageHubTransactionsStuck", service="hotel")
+
+
+def test_a_compensation_that_is_rejected(nodes: list[Node], prometheus: Prometheus) -> None:
+    stuck_saga(nodes[0])
+    fires(prometheus, "MessageHubSagasStuck")
 
 
 def test_a_sender_that_does_not_decide(nodes: list[Node], prometheus: Prometheus) -> None:

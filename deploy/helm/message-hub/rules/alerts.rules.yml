@@ -110,6 +110,14 @@ groups:
         annotations:
           summary: "`{{ $labels.service }}` did not follow the decision on {{ $value }} transactions"
 
+      - alert: MessageHubSagasStuck
+        expr: max(hub_sagas_open{status="stuck"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} sagas are stuck, and need an operator"
+
       - alert: MessageHubRequestsFail
         expr: >-
           sum by (instance) (rate(hub_http_requests_total{status=~"5..", route=~"/api/.*"}[5m]))
