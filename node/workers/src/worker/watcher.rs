@@ -21,7 +21,7 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Sagas are many, and may wait for days.
-const MAX_SAGA_POLL_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_SAGA_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Most messages in one poll.
 const MAX_POLLED: usize = 1_000;
 /// Time limit for one poll.
@@ -184,7 +184,9 @@ impl Worker for Poller {
     async fn run(self, _: ShutdownTokens) {
         loop {
             tokio::time::sleep(MIN_POLL_INTERVAL).await;
-            let (due, idle) = self.watcher.take_due();
+            let (mut due, idle) = self.watcher.take_due();
+            // Neighbouring ids share the pages of the store.
+            due.sort_unstable_by_key(|(id, _)| *id);
             for keys in due.chunks(MAX_POLLED) {
                 self.poll(keys).await;
             }
