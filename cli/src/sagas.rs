@@ -22,6 +22,7 @@ const LIST: &[Column] = &[
     ("SERVICE", "/target_service"),
     ("WHY STUCK", "/stuck_reason"),
     ("OWNER", "/owner"),
+    ("KEY", "/idempotency_key"),
     ("STARTED", "/created_at"),
 ];
 

@@ -2,9 +2,10 @@
 
 use clap::{ArgGroup, Subcommand};
 use clap_complete::ArgValueCompleter;
+use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::schedule::MAX_INTERVAL_S;
-use message_hub_client::{Answer, Call, MessageInput};
+use message_hub_client::{Answer, Call, Client, Error, MessageInput};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -63,7 +64,7 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create or replace a schedule. What you leave out, such as its zone or its sender, goes back to the default.
+    /// Create or replace a schedule. What you leave out goes back to its default.
     #[command(
         after_help = "Example:\n  message-hub schedules set nightly --cron '30 2 * * *' --time-zone Europe/Berlin --target demo --type report"
     )]
@@ -120,7 +121,7 @@ struct TimingArgs {
     /// Minute, hour, day of month, month and day of week, in quotes; or @hourly, @daily, @weekly, @monthly, @yearly.
     #[arg(long, group = "when", value_name = "EXPRESSION")]
     cron: Option<String>,
-    /// The time zone of --cron, e.g. Europe/Berlin [default: UTC].
+    /// The time zone of --cron, e.g. Europe/Berlin [default: as before, or UTC].
     #[arg(long, conflicts_with = "every_seconds", value_name = "ZONE")]
     time_zone: Option<String>,
     /// An interval instead, e.g. 15m.
@@ -152,7 +153,7 @@ struct MessageArgs {
     /// A JSON object; @FILE reads a file.
     #[arg(long, value_name = "JSON|@FILE")]
     metadata: Option<String>,
-    /// Sending service, to which the schedule belongs [default: the token's service].
+    /// Sending service, to which the schedule belongs [default: as before, or the token's service].
     #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     sender: Option<ServiceName>,
     /// With a key, a run waits until the one before it has ended.
@@ -192,7 +193,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match args.command {
         Command::Set(set) => {
-            let Set { name, timing, dry_run, message } = *set;
+            let Set { name, mut timing, dry_run, message } = *set;
+            if timing.cron.is_some() && timing.time_zone.is_none() {
+                timing.time_zone = current_zone(&client, &name).await?;
+            }
             let body = serde_json::to_string(&ScheduleInput { timing, message: message.into_input()? })
                 .map_err(Failure::failed)?;
             let path = name.path(if dry_run { "?dry_run=true" } else { "" });
@@ -223,6 +227,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output::note(&format!("deleted {}. The messages of earlier runs are still delivered", name.name));
             Ok(())
         }
+    }
+}
+
+async fn current_zone(client: &Client, name: &Name) -> Result<Option<String>, Error> {
+    match client.send(Call::get(name.path(""))).await {
+        Err(Error::Refused(problem)) if problem.code == code::NO_SCHEDULE.to_string() => Ok(None),
+        response => Ok(response?.json::<Value>()?["time_zone"].as_str().map(str::to_owned)),
     }
 }
 

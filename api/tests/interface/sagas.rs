@@ -176,12 +176,10 @@ async fn a_stuck_saga_is_a_finding_until_a_retry_discards_its_dead_letter() {
 #[tokio::test]
 async fn a_saga_says_that_it_waits_for_a_circuit_breaker() {
     let harness = Harness::with_all_modes(|_| {}).await;
-    let id = stuck_at_pivot(&harness).await;
-    let service = saga(&harness, id).step().unwrap().action.target.clone();
-    let force_open = Call::post(&format!("/api/v1/circuit-breakers/{service}/force-open"));
+    let force_open = Call::post("/api/v1/circuit-breakers/stock/force-open");
     harness.call(force_open.admin().json(&json!({"reason": "outage"}))).await.expect(200);
-    let retried = harness.call(Call::post(&format!("{SAGAS}/{id}/retry")).admin()).await.expect(200).json();
-    assert_eq!(retried["waiting_for"]["reason"], "circuit_breaker");
+    let started = post(&harness, &definition()).await.expect(202).json();
+    assert_eq!(started["waiting_for"]["reason"], "circuit_breaker");
 }
 
 #[tokio::test]

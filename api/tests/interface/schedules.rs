@@ -70,6 +70,8 @@ async fn a_schedule_belongs_to_its_sender() {
     let tracker = token("support", &[Scope::MessagesTrack]);
     let list = harness.call(Call::get("/api/v1/schedules").token(&tracker)).await.expect(200).text();
     assert!(list.contains("nightly") && !list.contains("secret"), "{list}");
+    let replaced = harness.call(Call::put(NIGHTLY).admin().json(&definition())).await.expect(200).json();
+    assert_eq!(replaced["message"]["sender_service"], "shop");
     harness.call(Call::delete(NIGHTLY).token(&owner)).await.expect(204);
 }
 

@@ -132,8 +132,8 @@ async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'
     let Ok(preview) = client.send(call).await.and_then(|response| response.json::<Preview>()) else { return };
     if let Some(MessageView { id, .. }) = preview.newest.first() {
         output::note(&format!(
-            "warning: {} refused by the target. Unless the target has changed, it refuses the same content again. To see how to \
-             correct it: message-hub messages get {id}",
+            "warning: {} refused by the target. Unless the target has changed, it refuses the same content again. To see what \
+             helps: message-hub messages get {id}",
             preview.describe(kind, ["was", "were"])
         ));
     }

@@ -139,3 +139,19 @@ async fn the_copy_of_a_scheduled_publication_can_be_resent_but_not_the_message_o
     node.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_keeps_its_zone_and_its_sender_when_its_time_is_changed() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = start(folder.path()).await?;
+    let user = User { home: folder.path(), url: &node.url };
+    let set = "schedules set report --target stock --type t";
+    user.succeed(&format!("{set} --cron @yearly --time-zone Europe/Berlin --sender shop")).await?;
+    let changed = user.succeed(&format!("{set} --cron @monthly")).await?;
+    assert_eq!(
+        [&changed["cron"], &changed["time_zone"], &changed["message"]["sender_service"]],
+        ["@monthly", "Europe/Berlin", "shop"]
+    );
+    node.stop().await;
+    Ok(())
+}

@@ -2708,6 +2708,8 @@ export interface components {
        * @description Its id.
        */
       id: string;
+      /** @description The key that it was started with. */
+      idempotency_key?: string | null;
       /** @description The subject of the token that started it. */
       owner: string;
       /** @description Its state. */
@@ -2987,7 +2989,7 @@ export interface components {
        * @description Messages with higher priority go first within a target; default 4.
        */
       priority?: number | null;
-      /** @description Sending service: the token's own, which is also the default. The schedule belongs to it. */
+      /** @description Sending service, to which the schedule belongs. Default: as before, or the token's own. */
       sender_service?: string;
       /** @description Target service. Required, unless there is a `topic`. */
       target_service?: string | null;

@@ -130,6 +130,9 @@ pub(super) struct SagaItem<'a> {
     status: &'static str,
     /// The subject of the token that started it.
     owner: &'a str,
+    /// The key that it was started with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    idempotency_key: Option<&'a str>,
     /// The step at which it is.
     step: &'a str,
     /// The participant of that step.
@@ -163,6 +166,7 @@ impl<'a> From<&'a Saga> for SagaItem<'a> {
             id: saga.id,
             status: saga.status().as_str(),
             owner: &saga.definition.owner,
+            idempotency_key: saga.definition.key.as_ref().map(|(key, _)| &**key),
             step,
             target_service,
             stuck_reason: saga.stuck_reason().map(StuckReason::as_str),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hub_core::error::FieldError;
+use hub_core::id::ServiceName;
 use hub_core::schedule::{CatchUp, Definition, MAX_INTERVAL_S, Overlap, Timing};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -76,11 +77,20 @@ impl<'a> ScheduleInput<'a> {
         })
     }
 
-    /// Checks the timing, and the message as a send does.
-    pub(super) async fn admit(&self, admission: &Admission<'_>) -> Result<Definition, Problem> {
+    /// Checks the timing, and the message as a send does. Without `default_sender`, the sender defaults to the caller.
+    pub(super) async fn admit(
+        &self,
+        admission: &Admission<'_>,
+        default_sender: Option<&ServiceName>,
+    ) -> Result<Definition, Problem> {
         let mut names_topic = false;
         let message = admission
-            .admit_template(self.message, &MESSAGE_FIELDS, |input| names_topic = input.topic.is_some())
+            .admit_template(self.message, &MESSAGE_FIELDS, |input| {
+                names_topic = input.topic.is_some();
+                if let Some(sender) = default_sender {
+                    input.sender_service.get_or_insert_with(|| sender.to_string());
+                }
+            })
             .await?;
         let (timing, message) = match (self.timing(), message) {
             (Ok(timing), Ok(message)) => (timing, message),

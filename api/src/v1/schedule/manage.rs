@@ -68,12 +68,13 @@ pub(super) async fn put(
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let input = ScheduleInput::parse(&body.bytes)?;
     hub.require_formats_for_call(Formats::V0_3).await?;
-    let definition =
-        input.admit(&Admission { allow_unregistered, ..Admission::immediate(&hub, caller, &trace) }).await?;
+    let state = hub.read_control(true, hub.deadline()).await?;
+    let old = state.schedule_to_change(&name, only_sender(caller)?)?;
+    let admission = Admission { allow_unregistered, ..Admission::immediate(&hub, caller, &trace) };
+    // An operator who changes a schedule does not take it from its service.
+    let definition = input.admit(&admission, old.map(|old| &old.definition.message.sender)).await?;
 
     let changed = if is_dry_run {
-        let state = hub.read_control(true, hub.deadline()).await?;
-        let old = state.schedule_to_change(&name, only_sender(caller)?)?;
         let schedule =
             Schedule::put(old, name, definition, input.enabled, hub.clock.moment().date, state.revision);
         ChangeResult {

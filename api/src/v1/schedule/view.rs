@@ -59,7 +59,7 @@ pub(super) struct ScheduleView<'a> {
 /// The message of a schedule. The fields are those of any message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ScheduleMessage<'a> {
-    /// Sending service: the token's own, which is also the default. The schedule belongs to it.
+    /// Sending service, to which the schedule belongs. Default: as before, or the token's own.
     #[schema(required = false)]
     sender_service: &'a str,
     /// Target service. Required, unless there is a `topic`.

@@ -1621,6 +1621,7 @@ class SagaItem(TypedDict):
 
     created_at: str
     id: str
+    idempotency_key: NotRequired[str | None]
     owner: str
     status: OpenSagaStatus | str
     step: str
