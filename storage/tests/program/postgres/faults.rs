@@ -450,7 +450,7 @@ async fn a_repeat_is_not_refused_if_nobody_can_say_what_the_first_try_did() {
     let end = delivered(&node, &claimed[0]);
     assert_eq!(node.store.settle(vec![end.clone()], deadline()).await.unwrap(), [true]);
 
-    proxy.cut_before("AS claim_age FROM unnest");
+    proxy.cut_before("AS may_have_arrived FROM unnest");
     let released = node.store.end_hold(release(), deadline_in(&node, brief)).await;
     assert!(matches!(released, Err(StoreError::Unknown(_))), "{released:?}");
     proxy.set_down(false);
