@@ -102,9 +102,9 @@ enum Command {
         wait: Option<u32>,
     },
     /// Make a saga compensate, unless it has reached its pivot.
-    Abort(Decision),
+    Abort(DecisionArgs),
     /// Send the message of a stuck saga again.
-    Retry(Decision),
+    Retry(DecisionArgs),
     /// Move a stuck saga on, after you have settled its step by hand.
     Resolve {
         #[command(flatten)]
@@ -129,7 +129,7 @@ struct SagaArg {
 }
 
 #[derive(Debug, clap::Args)]
-struct Decision {
+struct DecisionArgs {
     #[command(flatten)]
     saga: SagaArg,
     /// Why, for the audit log.
@@ -137,7 +137,7 @@ struct Decision {
     reason: Option<String>,
 }
 
-impl Decision {
+impl DecisionArgs {
     fn call(self, action: &str) -> Call {
         Call::post(format!("{BASE}/{}/{action}", self.saga.id)).reason(self.reason)
     }

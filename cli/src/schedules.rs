@@ -68,21 +68,21 @@ enum Command {
     #[command(
         after_help = "Example:\n  message-hub schedules set nightly --cron '30 2 * * *' --time-zone Europe/Berlin --target demo --type report"
     )]
-    Set(Box<Set>),
+    Set(Box<SetArgs>),
     /// List schedules.
     List(PageArgs),
     /// Show a schedule with its next five runs.
-    Get(Name),
+    Get(ScheduleArg),
     /// Send its message now.
-    Run(Name),
+    Run(ScheduleArg),
     /// Stop it from firing, until you enable it.
-    Disable(Name),
+    Disable(ScheduleArg),
     /// Let it fire again.
-    Enable(Name),
+    Enable(ScheduleArg),
     /// Delete a schedule.
     Delete {
         #[command(flatten)]
-        name: Name,
+        name: ScheduleArg,
         /// Delete it without a question.
         #[arg(long, short = 'y')]
         yes: bool,
@@ -90,22 +90,22 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct Name {
+struct ScheduleArg {
     /// The schedule.
     #[arg(add = ArgValueCompleter::new(completers::schedules))]
     name: ScheduleName,
 }
 
-impl Name {
+impl ScheduleArg {
     fn path(&self, rest: &str) -> String {
         format!("{BASE}/{}{rest}", self.name)
     }
 }
 
 #[derive(Debug, clap::Args)]
-struct Set {
+struct SetArgs {
     #[command(flatten)]
-    name: Name,
+    name: ScheduleArg,
     #[command(flatten)]
     timing: TimingArgs,
     /// Check it and show its next runs, but store nothing.
@@ -193,7 +193,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match args.command {
         Command::Set(set) => {
-            let Set { name, mut timing, dry_run, message } = *set;
+            let SetArgs { name, mut timing, dry_run, message } = *set;
             if timing.cron.is_some() && timing.time_zone.is_none() {
                 timing.time_zone = current_zone(&client, &name).await?;
             }
@@ -230,7 +230,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-async fn current_zone(client: &Client, name: &Name) -> Result<Option<String>, Error> {
+async fn current_zone(client: &Client, name: &ScheduleArg) -> Result<Option<String>, Error> {
     match client.send(Call::get(name.path(""))).await {
         Err(Error::Refused(problem)) if problem.code == code::NO_SCHEDULE.to_string() => Ok(None),
         response => Ok(response?.json::<Value>()?["time_zone"].as_str().map(str::to_owned)),

@@ -12,4 +12,4 @@ pub use record::{
     CatchUp, Definition, Firing, MAX_MESSAGE_BYTES, MAX_SCHEDULES, Overlap, Refused, Run, Schedule, Skip,
     SkipReason,
 };
-pub use timetable::{Due, GRACE, MAX_INTERVAL_S, Timetable, Timing};
+pub use timetable::{Due, MAX_INTERVAL_S, MISFIRE_THRESHOLD, Timetable, Timing};

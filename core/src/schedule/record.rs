@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GRACE, Timing};
+use super::{MISFIRE_THRESHOLD, Timing};
 use crate::error::FieldError;
 use crate::id::{MessageId, ScheduleName};
 use crate::message::{Extras, NewMessage, Template, derived_id};
@@ -39,7 +39,7 @@ impl Overlap {
     }
 }
 
-/// What happens to runs that are later than [`GRACE`].
+/// What happens to runs that are later than [`MISFIRE_THRESHOLD`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatchUp {
     /// The newest of them is sent.
@@ -218,7 +218,7 @@ impl Schedule {
         // New times, and those of a schedule that was disabled, were not missed. A cursor that is slightly ahead stays, because
         // the nodes' clocks differ. One that is far ahead comes from a wrong clock.
         let restarts = definition.timing != old.definition.timing || !old.enabled;
-        let is_slightly_ahead = (date..date.plus(GRACE)).contains(&old.cursor);
+        let is_slightly_ahead = (date..date.plus(MISFIRE_THRESHOLD)).contains(&old.cursor);
         let cursor = if restarts && !is_slightly_ahead { date } else { old.cursor };
         Self { name, definition: Arc::new(definition), enabled, revision, cursor, ..*old }
     }

@@ -14,7 +14,7 @@ use crate::error::FieldError;
 use crate::time::Timestamp;
 
 /// A run that is at most this late is always sent.
-pub const GRACE: Duration = Duration::from_secs(60);
+pub const MISFIRE_THRESHOLD: Duration = Duration::from_secs(60);
 /// The longest interval: a year.
 pub const MAX_INTERVAL_S: u32 = 365 * 86_400;
 const MAX_CRON_BYTES: usize = 512;
@@ -181,10 +181,10 @@ impl Timetable {
         if next > now {
             return Due::Later(next);
         }
-        if now.since(next) <= GRACE {
+        if now.since(next) <= MISFIRE_THRESHOLD {
             return Due::Now(next);
         }
-        let too_late = now.minus(GRACE + Duration::from_millis(1));
+        let too_late = now.minus(MISFIRE_THRESHOLD + Duration::from_millis(1));
         let newest = self.last_until(too_late).map_or(next, |last| last.max(next));
         match catch_up {
             CatchUp::Last => Due::Now(newest),

@@ -1,6 +1,5 @@
 //! Sagas as the API shows them.
 
-use hub_core::breaker::Mode;
 use hub_core::control::State;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::origin::SagaPhase;
@@ -309,10 +308,8 @@ fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> Waiti
             "the saga is aborted, and compensates once the action of \"{name}\" has ended"
         ));
     }
-    let breaker =
-        state.breakers.get(service).filter(|one| !matches!(one.mode, Mode::ForcedClosed | Mode::Observe));
     service_blocker(service, state, now)
-        .or_else(|| breaker_blocker(service, state, breaker?.retry_at()))
+        .or_else(|| breaker_blocker(service, state, state.breakers.get(service)?.retry_at()))
         .unwrap_or_else(|| {
             answer(format!(
                 "{service} has not finished the {} of \"{name}\" yet",

@@ -392,13 +392,13 @@ pub(super) fn failure_reason(reply: &HttpResponse) -> String {
 }
 
 #[derive(Deserialize)]
-struct Identified {
+struct MessageRef {
     id: uuid::Uuid,
 }
 
 /// The id in the answer to one message.
 pub(super) fn message_id(body: &[u8]) -> Option<u128> {
-    serde_json::from_slice::<Identified>(body).ok().map(|accepted| accepted.id.as_u128())
+    serde_json::from_slice::<MessageRef>(body).ok().map(|accepted| accepted.id.as_u128())
 }
 
 /// Records the copies that an accepted publication promises.
@@ -421,7 +421,7 @@ fn record_saga(body: &[u8], ledger: &SharedLedger) -> Result<u64, String> {
     }
     #[derive(Deserialize)]
     struct StepView {
-        messages: Vec<Identified>,
+        messages: Vec<MessageRef>,
     }
     let saga: SagaView = serde_json::from_slice(body).map_err(|_| "a 2xx answer without a saga")?;
     if saga.status != "completed" {
