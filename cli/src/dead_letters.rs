@@ -66,7 +66,7 @@ struct Selection {
     reason: Option<String>,
     #[command(flatten)]
     choice: JobFilter,
-    /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target.
+    /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target, backlog_full.
     #[arg(long, value_name = "REASON", conflicts_with = "ids")]
     dead_reason: Option<String>,
     /// All dead letters.

@@ -39,7 +39,7 @@ pub(crate) struct Field {
 pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>, serde_json::Error> {
     let mut request = match message.to_input(ResendKind::Corrected) {
         Ok(request) => request,
-        Err(ResendError::Saga(_)) => return Ok(None),
+        Err(ResendError::Saga(_) | ResendError::Unreleased) => return Ok(None),
         Err(ResendError::Metadata(error)) => return Err(error),
     };
     let Some(content) = request.content.take() else { return Ok(None) };

@@ -24,7 +24,7 @@ pub(crate) struct JobFilter {
     /// Only those of this type.
     #[arg(long = "type", value_name = "TYPE")]
     message_type: Option<String>,
-    /// Only those whose last error contains this text, such as timeout.
+    /// Only those whose last error or its class contains this text, such as timeout.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
     /// Only those whose target last answered with this HTTP status.

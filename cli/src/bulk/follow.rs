@@ -49,6 +49,9 @@ impl Job {
         };
         let skipped = match self.skipped {
             0 => String::new(),
+            skipped if self.action == "cancel" => {
+                format!(", and skipped {skipped} that had been delivered or had ended otherwise")
+            }
             skipped => format!(", and skipped {skipped} that had changed or expired"),
         };
         format!("job {} has finished: it {did} {}{skipped}", self.id, kind.count(self.done, false))
@@ -69,6 +72,9 @@ impl Job {
     /// The text beside the progress bar.
     fn progress_text(&self) -> String {
         match &self.waiting_for {
+            Some(service) if self.action == "cancel" => {
+                format!("waits until the running attempts at {service} end")
+            }
             Some(service) => format!("waits until the backlog of {service} has room"),
             None if self.matched.is_none() => "counting".to_owned(),
             None => String::new(),

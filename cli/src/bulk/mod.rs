@@ -67,6 +67,16 @@ struct Preview {
     matched: u64,
     more: bool,
     newest: Vec<MessageView<'static>>,
+    // Nodes of version 0.2 send neither.
+    #[serde(default)]
+    excluded: Vec<Exclusion>,
+    cutoff: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Exclusion {
+    explanation: String,
+    count: u64,
 }
 
 impl Preview {
@@ -94,9 +104,12 @@ pub(crate) async fn run(
     kind: JobKind,
     request: JobRequest<'_>,
 ) -> Result<(), Failure> {
-    let job_call = |dry_run| Call::post(kind.path()).json(request.body(kind, dry_run).to_string());
-    let response = client.send(job_call(true)).await?;
+    let mut body = request.body(kind, true);
+    let response = client.send(Call::post(kind.path()).json(body.to_string())).await?;
     let preview: Preview = response.json()?;
+    for Exclusion { explanation, count } in &preview.excluded {
+        output::note(&format!("left out: {}, {explanation}", kind.count(*count, false)));
+    }
     let matches_none = preview.matched == 0 && !preview.more;
     if let Some(service) = request.filter.service.as_ref().filter(|_| matches_none) {
         unregistered::check(client, service).await;
@@ -117,7 +130,13 @@ pub(crate) async fn run(
     if !request.options.yes && !confirm(kind, &request, &preview)? {
         return Err(output::report_declined());
     }
-    let job = client.send(job_call(false)).await?;
+    // The job covers the same period as the preview, however long the question took.
+    body["dry_run"] = false.into();
+    if let Some(cutoff) = preview.cutoff {
+        let [_, before] = kind.time_filters();
+        body["filter"][before] = cutoff.into();
+    }
+    let job = client.send(Call::post(kind.path()).json(body.to_string())).await?;
     follow::follow(client, output, kind, job).await
 }
 

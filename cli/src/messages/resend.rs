@@ -13,7 +13,8 @@ use crate::{Exit, Failure, Output, output, unregistered};
     override_usage = "message-hub messages resend [OPTIONS] <ID>
        message-hub messages resend [OPTIONS] --service <SERVICE>",
     after_help = "Works for messages that were delivered, cancelled, discarded or expired. The new message has an id \
-of its own; `resent_from` in its metadata is the old one. It keeps priority and retries, but no times."
+of its own; `resent_from` in its metadata is the old one. It keeps priority, retries, and a scheduled time \
+        that has not come yet. A held message that was never released is not sent."
 )]
 pub(super) struct Resend {
     /// The message.

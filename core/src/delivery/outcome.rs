@@ -95,6 +95,28 @@ pub enum TransportError {
 }
 
 impl TransportError {
+    const ALL: [Self; 13] = [
+        Self::NameNotFound,
+        Self::Connect,
+        Self::ConnectTimeout,
+        Self::Tls,
+        Self::Certificate(CertificateFault::UnknownIssuer),
+        Self::Certificate(CertificateFault::NameMismatch),
+        Self::Certificate(CertificateFault::Expired),
+        Self::Certificate(CertificateFault::NotYetValid),
+        Self::Certificate(CertificateFault::Invalid),
+        Self::Broken,
+        Self::Timeout,
+        Self::Blocked,
+        Self::Local,
+    ];
+
+    /// The error that has this [description](Self::describe).
+    #[must_use]
+    pub fn from_description(text: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|error| error.describe() == text)
+    }
+
     /// A name from a fixed set, for labels and rows.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

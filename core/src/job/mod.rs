@@ -1,10 +1,12 @@
 //! Bulk jobs: one action for many messages, carried out page by page.
 //!
 //! `spec` is what an operator asks for, `record` is how far a job has come, and `table` holds all jobs. `scan` reads the messages
-//! of a job from the store, `outcome` tells what has already been done with a message, and `resend` makes a new message from an
-//! old one. The node that leads the control group does the work. It notes each page in the control state before it touches the
-//! page's messages, and the result after that, so the next leader neither repeats nor miscounts anything.
+//! of a job from the store, without those of `exclusion`. `outcome` tells what has already been done with a message, and `resend`
+//! makes a new message from an old one. The node that leads the control group does the work. It notes each page in the control
+//! state before it touches the page's messages, and the result after that, so the next leader neither repeats nor miscounts
+//! anything.
 
+mod exclusion;
 mod outcome;
 mod record;
 mod resend;
@@ -12,6 +14,7 @@ mod scan;
 mod spec;
 mod table;
 
+pub use exclusion::Exclusion;
 pub use outcome::{ItemOutcome, prior_outcome};
 pub use record::{DeferredTargets, Job, JobCounts, JobCursor, JobItem, JobProgress, Status};
 pub use resend::resend_message;

@@ -12,6 +12,8 @@ pub enum ItemOutcome {
     Skipped,
     /// The store refused it for good.
     Failed,
+    /// Not counted: a later pass of the job finds it again, if it is still open.
+    Postponed,
 }
 
 /// How a message of the current page was dealt with; `None` if it is still to be done. For a replay, a letter that has died again
@@ -23,7 +25,7 @@ pub fn prior_outcome(action: Action, item: JobItem, now: Option<&Record>) -> Opt
         (Action::Replay | Action::Discard, Status::DeadLetter) if record.processed_at == Some(item.at) => {
             None
         }
-        (Action::Cancel, Status::Pending | Status::Retrying) => None,
+        (Action::Cancel, Status::Pending | Status::Retrying | Status::Delivering) => None,
         (Action::Replay, Status::Discarded) => Some(ItemOutcome::Skipped),
         (Action::Replay, _) | (Action::Discard, Status::Discarded) | (Action::Cancel, Status::Cancelled) => {
             Some(ItemOutcome::Done)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobId, JobSpec};
+use super::{Action, JobId, JobSpec};
 use crate::id::{MessageId, ServiceName};
 use crate::message::Record;
 use crate::time::Timestamp;
@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 pub enum Status {
     /// It is running.
     Running,
-    /// It cannot go on before the backlog of a target has capacity.
+    /// It cannot go on before the backlog of a target has capacity, or before running attempts have ended.
     Waiting,
     /// It was stopped, and finishes the page that it has begun.
     Stopping,
@@ -115,7 +115,7 @@ pub struct Job {
     pub cursor: Option<JobCursor>,
     /// The targets that have their own places. Empty before [`Formats::V0_3`](crate::control::Formats::V0_3).
     pub deferred: DeferredTargets,
-    /// The target whose backlog it waits for.
+    /// The target whose backlog or attempts it waits for.
     pub waits_for: Option<ServiceName>,
     /// Who stopped it.
     pub stopped_by: Option<Arc<str>>,
@@ -144,7 +144,7 @@ pub struct JobProgress {
     pub cursor: Option<JobCursor>,
     /// The same for the deferred targets.
     pub deferred: DeferredTargets,
-    /// The target whose backlog the job waits for.
+    /// The target whose backlog or attempts the job waits for.
     pub waits_for: Option<ServiceName>,
 }
 
@@ -188,8 +188,11 @@ impl Job {
     /// Takes a report; `false` if it is about another page, or contradicts the page.
     pub(super) fn apply_progress(&mut self, progress: &JobProgress) -> bool {
         let reported = progress.counts.total().saturating_add(progress.unfinished.len() as u64);
-        if self.ended_at.is_some() || progress.sequence != self.sequence || reported != self.page.len() as u64
-        {
+        // No leader postpones messages before the formats of version 0.3.
+        let may_postpone = self.spec.action == Action::Cancel;
+        let noted = self.page.len() as u64;
+        let fits_page = reported == noted || (may_postpone && reported < noted);
+        if self.ended_at.is_some() || progress.sequence != self.sequence || !fits_page {
             return false;
         }
         self.sequence += 1;
@@ -235,7 +238,7 @@ impl Job {
 pub(super) mod tests {
     use uuid::Uuid;
 
-    use super::super::{Action, Selector};
+    use super::super::Selector;
     use super::*;
     use crate::message::{Message, Status as MessageStatus};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hub_types::resend::RESENT_FROM;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::Job;
@@ -11,13 +12,11 @@ use crate::id::MessageId;
 use crate::message::{Draft, Fingerprint, IdempotencyKey, Limits, MessageInput, NewMessage, Record};
 use crate::time::Timestamp;
 
-/// The metadata entry that names the old message.
-const ORIGIN_KEY: &str = "resent_from";
 /// The caller that the idempotency keys of these messages belong to.
 const CALLER: &str = "message-hub/jobs";
 
-/// The new message. It keeps priority, retries and ordering key, but no times. Its key makes the store accept it only once for each job.
-/// [`Draft::check`] explains `entry`.
+/// The new message. It keeps priority, retries, ordering key, and the times that have not come yet. Its key makes the store accept
+/// it only once for each job. [`Draft::check`] explains `entry`.
 ///
 /// # Errors
 /// The old message breaks a rule that did not exist when it was sent.
@@ -32,7 +31,9 @@ pub fn resend_message(
         Some(text) => serde_json::from_str(text).map_err(unread)?,
         None => BTreeMap::new(),
     };
-    metadata.insert(ORIGIN_KEY.to_owned(), to_raw_value(&message.id).map_err(unread)?);
+    metadata.insert(RESENT_FROM.to_owned(), to_raw_value(&message.id).map_err(unread)?);
+    let (_, now, _) = entry;
+    let if_ahead = |time: Option<Timestamp>| time.filter(|time| *time > now).map(|time| time.to_string());
     // No `..` here: decide for each new field whether a resent message keeps it.
     let input = MessageInput {
         sender_service: Some(message.sender.to_string()),
@@ -43,9 +44,9 @@ pub fn resend_message(
         priority: Some(message.priority.get().into()),
         max_retries: message.max_retries.map(Into::into),
         delay_seconds: None,
-        deliver_at: None,
+        deliver_at: if_ahead(old.deliver_at),
         ttl_seconds: None,
-        expires_at: None,
+        expires_at: if_ahead(message.expires_at),
         idempotency_key: None,
         transaction_id: None,
         check: None,
@@ -78,6 +79,19 @@ mod tests {
     use super::super::record::tests::{dead, order};
     use super::super::{Action, JobId};
     use super::*;
+
+    #[test]
+    fn a_resent_message_keeps_the_times_that_are_still_ahead() {
+        let job = Job::new(JobId(3), order(Action::Resend));
+        let at = |millis| Some(Timestamp::from_millis(millis));
+        let mut old = Record { deliver_at: at(30_000), ..dead(7, 5_000) };
+        old.message.expires_at = at(40_000);
+        for (now, expected) in [(20_000, (at(30_000), at(40_000))), (50_000, (None, None))] {
+            let entry = (old.message.id, Timestamp::from_millis(now), Duration::from_secs(60));
+            let new = resend_message(&job, &old, entry).unwrap();
+            assert_eq!((new.deliver_at, new.expires_at), expected);
+        }
+    }
 
     #[test]
     fn it_names_its_origin_and_has_the_same_key_each_time() {

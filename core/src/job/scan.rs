@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{JobCursor, JobSpec};
+use super::{Exclusion, JobCursor, JobSpec};
 use crate::id::MessageId;
 use crate::message::{Cursor, Record};
 use crate::port::{Consistency, MessageStore, StoreError};
@@ -12,6 +12,8 @@ use crate::port::{Consistency, MessageStore, StoreError};
 pub struct ScanPage {
     /// The messages that belong to the job. There may be none in this part, although others follow.
     pub records: Vec<Record>,
+    /// The reason for each message that meets the filter, but does not belong to the job.
+    pub excluded: Vec<Exclusion>,
     /// Where the next part begins; `None` at the end.
     pub next: Option<JobCursor>,
 }
@@ -36,13 +38,19 @@ pub async fn scan(
         scan_ids(store, spec, place, limit, deadline).await?
     };
     records.retain(|record| record.status == status && spec.matches(record));
+    let mut excluded = Vec::new();
+    records.retain(|record| {
+        let exclusion = Exclusion::find(spec, record, spec.started_at);
+        excluded.extend(exclusion);
+        exclusion.is_none()
+    });
     let following = place.list.saturating_add(1);
     let next = match after {
         Some(after) => Some(JobCursor { after: Some(after), ..place }),
         None if usize::from(following) < lists.len() => Some(JobCursor { list: following, after: None }),
         None => None,
     };
-    Ok(ScanPage { records, next })
+    Ok(ScanPage { records, excluded, next })
 }
 
 /// Reads the next part for a job that names its messages.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::breaker::is_valid_comment;
-use crate::delivery::status_error_message;
+use crate::delivery::{LEASE_EXPIRED_ERROR, TransportError, status_error_message};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Filter, Record, Status};
@@ -82,7 +82,7 @@ pub struct Selector {
     pub status: Option<Status>,
     /// Dead for this reason.
     pub reason: Option<Arc<str>>,
-    /// The last error contains this text, in upper or lower case.
+    /// The last error or its class contains this text, in upper or lower case.
     pub error_contains: Option<Arc<str>>,
     /// The target's last answer had this HTTP status.
     pub http_status: Option<u16>,
@@ -147,10 +147,15 @@ impl JobSpec {
     /// The states whose messages the job goes through, in this order.
     pub(super) fn statuses(&self) -> Vec<Status> {
         let (possible, usual) = self.action.statuses();
-        match self.selector.status {
+        let mut statuses = match self.selector.status {
             Some(status) => vec![status],
             None => possible.iter().copied().take(usual).collect(),
+        };
+        // A running attempt may fail, and the message is then retrying.
+        if statuses.contains(&Status::Retrying) {
+            statuses.push(Status::Delivering);
         }
+        statuses
     }
 
     /// What the store can filter by itself, so that it reads no other messages.
@@ -165,7 +170,7 @@ impl JobSpec {
             // The times of a job for dead letters are times of death. A letter that died after a time may have been created
             // before it.
             created_after: selector.after.filter(|_| is_created),
-            created_before: selector.before,
+            created_before: selector.before.map(|before| before.plus(MAX_CLOCK_SKEW)),
             dead_reason: selector.reason.as_deref().and_then(|reason| reason.parse().ok()),
             // Stores cannot filter open messages by their error.
             error: selector
@@ -183,17 +188,21 @@ impl JobSpec {
         let message = &record.message;
         let at = Self::time_of(self.action, record);
         let error = record.error_message.as_deref().unwrap_or_default();
+        // A request that bounds the set itself does not depend on the clock of the node that took it.
+        let is_bounded = selector.before.is_some() || !selector.ids.is_empty();
+        let latest = if is_bounded { self.started_at.plus(MAX_CLOCK_SKEW) } else { self.started_at };
         selector.target.as_ref().is_none_or(|target| *target == message.target)
             && selector.sender.as_ref().is_none_or(|sender| *sender == message.sender)
             && selector.message_type.as_ref().is_none_or(|kind| *kind == message.message_type)
             && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
-            && selector.error_contains.as_ref().is_none_or(|part| contains(error, part))
+            && selector
+                .error_contains
+                .as_ref()
+                .is_none_or(|part| contains(error, part) || contains(error_class(error), part))
             && selector.http_status.is_none_or(|status| error == status_error_message(status))
             && selector.after.is_none_or(|after| at >= after)
             && selector.before.is_none_or(|before| at < before)
-            && at <= self.started_at.plus(MAX_CLOCK_SKEW)
-            // A saga would not know the new message.
-            && (self.action != Action::Resend || message.saga().is_none())
+            && at <= latest
     }
 
     /// The time that `after` and `before` are compared with: when the letter died, or the message was accepted.
@@ -207,6 +216,15 @@ impl Selector {
     /// Whether it has no condition besides the state.
     fn is_unfiltered(&self) -> bool {
         *self == Self { status: self.status, ..Self::default() }
+    }
+}
+
+/// The `error_class` of the attempt that left this error message; empty if it had none.
+fn error_class(error: &str) -> &'static str {
+    match TransportError::from_description(error) {
+        Some(error) => error.as_str(),
+        None if error == LEASE_EXPIRED_ERROR => "lease_expired",
+        None => "",
     }
 }
 
@@ -253,9 +271,19 @@ mod tests {
     #[test]
     fn what_dies_after_the_order_is_not_part_of_it() {
         let spec = order(Action::Replay);
-        let just = spec.started_at.plus(MAX_CLOCK_SKEW).as_millis();
+        let just = spec.started_at.as_millis();
         assert!(spec.matches(&dead(1, just)));
         assert!(!spec.matches(&dead(1, just + 1)));
+    }
+
+    #[test]
+    fn an_error_is_found_by_its_class() {
+        let mut spec = order(Action::Replay);
+        spec.selector.error_contains = Some("Timeout".into());
+        let errors = [TransportError::Timeout, TransportError::ConnectTimeout, TransportError::Connect];
+        let letters =
+            errors.map(|error| Record { error_message: Some(error.describe().into()), ..dead(1, 5_000) });
+        assert_eq!(letters.map(|letter| spec.matches(&letter)), [true, true, false]);
     }
 
     #[test]

@@ -3,17 +3,21 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Job, JobProgress, JobSpec};
+use super::{Action, Job, JobProgress, JobSpec};
+use crate::id::ServiceName;
 use crate::time::Timestamp;
 
 /// Most jobs that run at a time.
 pub const MAX_RUNNING: usize = 20;
 /// Most jobs that are kept, including those that run.
 pub const MAX_RETAINED: usize = 100;
+/// How long a job has to cancel a message after a failed attempt.
+const CANCEL_WINDOW: Duration = Duration::from_secs(3);
 
 /// The number of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -54,6 +58,17 @@ impl Jobs {
     /// Those that have not ended.
     pub fn running(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.0.values().filter(|job| job.ended_at.is_none())
+    }
+
+    /// The shortest backoff of a message. A running attempt cannot be cancelled, so the retry must wait for a job that may want to.
+    #[must_use]
+    pub fn min_backoff(&self, target: &ServiceName, created_at: Timestamp) -> Duration {
+        let may_cancel = |spec: &JobSpec| {
+            spec.action == Action::Cancel
+                && created_at <= spec.started_at
+                && spec.selector.target.as_ref().is_none_or(|own| own == target)
+        };
+        if self.running().any(|job| may_cancel(&job.spec)) { CANCEL_WINDOW } else { Duration::ZERO }
     }
 
     /// Puts a job in its place.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Extras, Priority, SagaExtras, Status};
 use crate::delivery::AttemptOutcome;
+use crate::hold::NEVER_RELEASED;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::origin::ScheduleOrigin;
 use crate::time::Timestamp;
@@ -106,13 +107,16 @@ impl Record {
 
     /// Whether the message is held, or may have ended while it was held. Its target must not learn what it says.
     #[must_use]
-    pub const fn may_be_unreleased(&self) -> bool {
+    pub fn may_be_unreleased(&self) -> bool {
         match self.status {
             Status::Held => true,
             // A dropped message has the reason as its error. Any other has an error only after an attempt.
             Status::Cancelled => self.retry_count == 0 && self.error_message.is_some(),
-            // The stores do not record whether a message expired before or after its release.
-            Status::Expired => self.retry_count == 0 && self.error_message.is_none(),
+            // Version 0.2 did not record whether a message expired before or after its release.
+            Status::Expired => {
+                self.retry_count == 0
+                    && self.error_message.as_deref().is_none_or(|error| error == NEVER_RELEASED)
+            }
             Status::Pending
             | Status::Delivering
             | Status::Retrying

@@ -46,7 +46,7 @@ impl From<Outcome> for HoldResolution {
     fn from(outcome: Outcome) -> Self {
         match outcome {
             Outcome::Committed => Self::Release,
-            Outcome::Aborted => Self::Drop { reason: "rolled_back" },
+            Outcome::Aborted => Self::Drop { reason: crate::hold::ROLLED_BACK },
         }
     }
 }

@@ -6,6 +6,7 @@ pub mod backoff;
 pub mod consumer;
 pub mod error;
 pub mod hash;
+pub mod hold;
 pub mod id;
 pub mod message;
 pub mod message_input;

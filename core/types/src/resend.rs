@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::hold;
 use crate::id::{MessageId, SagaId};
 use crate::message::MessageView;
 use crate::message_input::MessageInput;
 
 /// The metadata entry that names the original of a resent message.
-const RESENT_FROM: &str = "resent_from";
+pub const RESENT_FROM: &str = "resent_from";
 
 /// Why a message is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResendKind {
-    /// With the same content. The new message keeps `max_retries`, and its metadata names the original.
+    /// With the same content. The new message keeps `max_retries` and a `deliver_at` that the original did not reach. Its
+    /// metadata names the original.
     Unchanged,
     /// With content that a person corrects first.
     Corrected,
@@ -27,6 +29,9 @@ pub enum ResendError {
     /// Its saga would not know the new message.
     #[error("the message belongs to a saga, which alone can send it again: see `message-hub sagas get {0}`")]
     Saga(SagaId),
+    /// It was held, and never released.
+    #[error("neither its sender nor its transaction released the message, so its target must not get it")]
+    Unreleased,
     /// Its metadata is not a JSON object.
     #[error(transparent)]
     Metadata(#[from] serde_json::Error),
@@ -53,19 +58,20 @@ impl MessageView<'_> {
             ordering_key,
             keep_reply,
             saga,
+            deliver_at,
+            processed_at,
+            error_message,
             // A copy of a publication is sent again to its subscriber alone.
             topic: _,
             publication_id: _,
-            // The original's schedule does not apply to the new message.
+            // Whoever names a single message wants it delivered, even late.
             schedule: _,
-            deliver_at: _,
             expires_at: _,
             // These say what became of the original.
             status: _,
             retry_count: _,
             created_at: _,
-            processed_at: _,
-            error_message: _,
+
             retry_at: _,
             held_back_by: _,
             waiting_for: _,
@@ -77,6 +83,9 @@ impl MessageView<'_> {
         } = self;
         if let Some(saga) = saga {
             return Err(ResendError::Saga(saga.id));
+        }
+        if hold::is_unreleased(error_message.as_deref()) {
+            return Err(ResendError::Unreleased);
         }
         let content = (!contents_hidden).then(|| content.get().into());
         let metadata = metadata.as_deref().filter(|_| !contents_hidden);
@@ -93,7 +102,9 @@ impl MessageView<'_> {
             priority: Some(i64::from(*priority)),
             max_retries: max_retries.map(i64::from),
             delay_seconds: None,
-            deliver_at: None,
+            deliver_at: deliver_at
+                .filter(|due| processed_at.is_some_and(|ended| ended < *due))
+                .map(|due| due.to_string()),
             ttl_seconds: None,
             expires_at: None,
             idempotency_key: None,

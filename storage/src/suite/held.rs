@@ -159,6 +159,7 @@ pub(super) async fn expires_while_it_is_held(harness: &Harness) -> CaseResult {
     ensure_eq!(harness.sweep_all().await?.expired, 1, "at its end");
     let record = harness.get(short).await?;
     ensure_eq!((record.status, record.processed_at), (Status::Expired, Some(harness.now())), "its end");
+    ensure_eq!(record.error_message.as_deref(), Some(hub_core::hold::NEVER_RELEASED), "its error");
     ensure!(record.may_be_unreleased(), "its target could read it");
     ensure_eq!(
         harness.end_holds(&[short], &HoldResolution::Release).await?,

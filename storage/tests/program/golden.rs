@@ -183,6 +183,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     let claim =
         ClaimDue { owner: NodeId(300), term: 7, free_slots: vec![want], aging_interval: Duration::ZERO };
     let sweep = Sweep {
+        marks_unreleased: false,
         limit: 1_000,
         retention: Duration::from_secs(30 * 24 * 3_600),
         unregistered: vec!["gone".parse().unwrap()],

@@ -6,6 +6,7 @@ use std::time::Instant;
 use futures::future::join_all;
 use hub_core::control::{Command, Refusal, TransactionCommand};
 use hub_core::error::code;
+use hub_core::hold::NOT_ATTACHED;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, IdempotencyKey, NewMessage};
 use hub_core::port::{AcceptMode, Accepted, Consistency, HoldResolution, StoreError};
@@ -16,9 +17,6 @@ use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::submit;
 use crate::v1::transaction_lookup::{self, FoundTransaction};
-
-/// The reason shown for a message that could not join and is never delivered.
-const NOT_ATTACHED: &str = "not_attached";
 
 /// Binds a message to a transaction. It is not delivered before the commit.
 pub(super) fn bind_to_transaction(message: &mut NewMessage, id: TransactionId) {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use view::{JobFilter, JobInput, JobPage, JobPreview, JobView};
+pub use view::{JobExclusion, JobFilter, JobInput, JobPage, JobPreview, JobView};
 
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobId};

@@ -57,8 +57,8 @@ pub(super) async fn begin_with_letters(
 
 /// Cancel or resend many messages
 ///
-/// `cancel` takes messages that wait, `resend` sends messages that have ended again as new ones; `resent_from` in their
-/// metadata is the old id. Otherwise as for dead letters.
+/// `cancel` takes messages that wait, and those whose running attempt fails. `resend` sends messages that have ended again as new
+/// ones; `resent_from` in their metadata is the old id. A dry run shows what a resend leaves alone. Otherwise as for dead letters.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/jobs",

@@ -1,12 +1,13 @@
 //! Counts the messages that a job would take, and shows the newest.
 
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use axum::response::Response;
-use hub_core::job::{JobCursor, JobSpec, scan};
+use hub_core::job::{Exclusion, JobCursor, JobSpec, scan};
 use hub_core::message::Record;
 
-use super::JobPreview;
+use super::view::{JobExclusion, JobPreview};
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
@@ -14,7 +15,7 @@ use crate::problem::Problem;
 use crate::v1::message::preview_response;
 
 /// Counting stops at this number.
-const MAX_COUNTED: u64 = 10_000;
+const MAX_COUNTED: usize = 10_000;
 /// Maximum number of messages shown.
 const MAX_SAMPLES: usize = 10;
 /// Maximum number of messages in one read of the store.
@@ -25,21 +26,40 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<Response, Problem> {
     let deadline = hub.long_deadline();
     let enough = hub.clock.instant() + COUNT_TIMEOUT;
-    let mut matched = 0_u64;
+    let mut matched = HashSet::new();
+    let mut excluded = BTreeMap::<Exclusion, u64>::new();
+
     let mut newest = Vec::<Record>::new();
     let mut cursor = Some(JobCursor::default());
     while let Some(at) = cursor {
-        if matched > MAX_COUNTED || hub.clock.instant() >= enough {
+        if matched.len() > MAX_COUNTED || hub.clock.instant() >= enough {
             break;
         }
         let found = scan(&*hub.store, spec, at, PAGE_SIZE, deadline);
         let found = hub.store_call(deadline, found).await.map_err(read_problem)?;
-        matched = matched.saturating_add(found.records.len() as u64);
-        newest.extend(found.records.into_iter().take(MAX_SAMPLES));
+        for exclusion in found.excluded {
+            *excluded.entry(exclusion).or_default() += 1;
+        }
+        // A message that changes its state meanwhile is read twice.
+        newest.extend(found.records.into_iter().filter(|record| matched.insert(record.message.id)));
         newest.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
         newest.truncate(MAX_SAMPLES);
         cursor = found.next;
     }
-    let more = cursor.is_some() || matched > MAX_COUNTED;
-    preview_response(caller, &newest, |newest| JobPreview { matched: matched.min(MAX_COUNTED), more, newest })
+    let more = cursor.is_some() || matched.len() > MAX_COUNTED;
+    let now = spec.started_at.plus(Duration::from_millis(1));
+    preview_response(caller, &newest, |newest| JobPreview {
+        matched: matched.len().min(MAX_COUNTED) as u64,
+        more,
+        newest,
+        excluded: excluded
+            .into_iter()
+            .map(|(exclusion, count)| JobExclusion {
+                reason: exclusion.as_str(),
+                explanation: exclusion.describe(),
+                count,
+            })
+            .collect(),
+        cutoff: spec.selector.before.map_or(now, |before| before.min(now)),
+    })
 }

@@ -58,7 +58,7 @@ pub struct JobFilter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
-    /// Their `error_message` contains this text. Upper and lower case do not matter.
+    /// Their `error_message`, or the `error_class` of their last attempt, contains this text. Upper and lower case do not matter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub error_contains: Option<Arc<str>>,
@@ -119,6 +119,24 @@ pub struct JobPreview<'a> {
     pub more: bool,
     /// The newest of them, at most ten.
     pub newest: Vec<MessageView<'a>>,
+    /// Messages that meet the filter, but that the job leaves alone. They are not part of `matched`.
+    pub excluded: Vec<JobExclusion>,
+    /// Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this preview.
+    #[schema(value_type = String, format = DateTime)]
+    pub cutoff: Timestamp,
+}
+
+/// Messages that a job leaves alone for one reason.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct JobExclusion {
+    /// `unreleased`, `expired`, `saga`, `ordered`, `resent` or `topic_copy`.
+    #[schema(value_type = String, example = "unreleased")]
+    pub reason: &'static str,
+    /// The reason as readable text.
+    #[schema(value_type = String)]
+    pub explanation: &'static str,
+    /// How many there are.
+    pub count: u64,
 }
 
 /// A job.
@@ -133,10 +151,11 @@ pub struct JobView {
     pub filter: JobFilter,
     /// Maximum rate.
     pub rate_per_second: u32,
-    /// Its state. A `waiting` job goes on when the backlog of `waiting_for` has room.
+    /// Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
+    /// at that service have ended.
     #[schema(value_type = String, example = "running")]
     pub status: &'static str,
-    /// The service whose backlog it waits for.
+    /// The service that it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
     /// How many messages there were when it began; null until they are counted.

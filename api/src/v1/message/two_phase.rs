@@ -70,7 +70,7 @@ pub(super) async fn discard(
 ) -> Result<Json<HeldView>, Problem> {
     let discard = HoldDecision {
         action: "message.discard",
-        end: HoldResolution::Drop { reason: "discarded" },
+        end: HoldResolution::Drop { reason: hub_core::hold::DISCARDED },
         description: "discarded",
         is_applied: |status| status == Status::Cancelled,
     };

@@ -9,7 +9,7 @@ gone AS (
     DELETE FROM held h USING picked p WHERE h.id = ANY (ARRAY[p.id]) RETURNING h.id, h.target
 ),
 ended AS (
-    UPDATE messages m SET status = 'expired', processed_at = n.now
+    UPDATE messages m SET status = 'expired', processed_at = n.now, error_message = 'never_released'
     FROM gone g CROSS JOIN moment n WHERE m.id = ANY (ARRAY[g.id])
 ),
 rare AS (

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use hub_core::hold::NEVER_RELEASED;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Transition};
 use hub_core::time::Timestamp;
 
 use super::applier::Applier;
 use crate::sqlite::column;
-use crate::sqlite::command::{HoldDecision, PruneArchive};
+use crate::sqlite::command::{HoldDecision, PruneArchive, Sweep};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::DeliveryRow;
 use crate::sqlite::table::messages::RowUpdate;
@@ -92,8 +93,8 @@ impl Applier<'_> {
     }
 
     /// Ends held messages that have expired; returns how many.
-    pub(super) async fn expire_held(&mut self, limit: u32) -> Result<usize, DbError> {
-        let ended = sqlx::query(SELECT_EXPIRED).bind(self.clock().as_millis()).bind(limit);
+    pub(super) async fn expire_held(&mut self, sweep: &Sweep) -> Result<usize, DbError> {
+        let ended = sqlx::query(SELECT_EXPIRED).bind(self.clock().as_millis()).bind(sweep.limit);
         let rows = ended.fetch_all(&mut *self.connection).await;
         let rows = rows.map_err(DbError::sql("looking for held messages that have expired"))?;
         let ids = rows.iter().map(|row| column::message_id(row, "id"));
@@ -101,7 +102,7 @@ impl Applier<'_> {
         let unknown: Vec<_> = ids.iter().copied().filter(|id| !self.set.messages.contains_key(id)).collect();
         self.load_messages(&unknown).await?;
         for id in &ids {
-            self.end_held(*id, Transition::Expire, None);
+            self.end_held(*id, Transition::Expire, sweep.marks_unreleased.then(|| NEVER_RELEASED.into()));
         }
         Ok(ids.len())
     }

@@ -56,7 +56,7 @@ impl Applier<'_> {
         for id in &ended {
             self.end_overdue(*id, &sweep, &mut report);
         }
-        let held = self.expire_held(sweep.limit).await?;
+        let held = self.expire_held(&sweep).await?;
         report.expired += u64::try_from(held).unwrap_or(u64::MAX);
         self.flush().await?;
         let pruned = self.prune(clock.minus(sweep.retention), sweep.limit).await?;

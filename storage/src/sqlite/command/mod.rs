@@ -221,6 +221,8 @@ pub struct Sweep {
     pub retention: Duration,
     /// Targets that are not registered: their messages end as `no_target`, not `too_old`.
     pub unregistered: Vec<ServiceName>,
+    /// Whether a held message that expires gets an error message that says so. Needs the formats of version 0.3.
+    pub marks_unreleased: bool,
 }
 
 impl codec::Command for Command {
@@ -255,6 +257,9 @@ impl codec::Command for Command {
                 Envelope::required(KIND_SETTLE, 2, &wire::SettleV2::of(all))
             }
             Self::Settle(all) => Envelope::required(KIND_SETTLE, 1, &wire::SettleV1::of(all)),
+            Self::Sweep(sweep) if sweep.marks_unreleased => {
+                Envelope::required(KIND_SWEEP, 2, &wire::SweepV1::of(sweep))
+            }
             Self::Sweep(sweep) => Envelope::required(KIND_SWEEP, 1, &wire::SweepV1::of(sweep)),
             Self::Audit(all) => Envelope::required(KIND_AUDIT, 1, &wire::AuditV1::of(all)),
             Self::PruneAudit(old) => Envelope::required(KIND_PRUNE_AUDIT, 1, &wire::PruneAuditV1::of(*old)),
@@ -292,6 +297,7 @@ impl codec::Command for Command {
             (KIND_TAKE, 1) => wire::decode_take(body)?,
             (KIND_ACK, 1) => Self::Ack(wire::decode_acks(body)?),
             (KIND_SWEEP, 1) => Self::Sweep(wire::decode_sweep(body)?),
+            (KIND_SWEEP, 2) => Self::Sweep(Sweep { marks_unreleased: true, ..wire::decode_sweep(body)? }),
             (KIND_AUDIT, 1) => Self::Audit(wire::decode_audit(body)?),
             (KIND_PRUNE_AUDIT, 1) => Self::PruneAudit(wire::decode_prune_audit(body)?),
             (KIND_END_HOLD, 1) => Self::EndHold(wire::decode_hold_ends(body)?),

@@ -511,7 +511,12 @@ pub(super) fn decode_settle(bytes: &[u8]) -> Result<Vec<Settlement>, CodecError>
 pub(super) fn decode_sweep(bytes: &[u8]) -> Result<Sweep, CodecError> {
     let wire: SweepV1<Text> = decode_body(bytes)?;
     let unregistered = wire.unregistered.iter().map(service).collect::<Result<_, _>>()?;
-    Ok(Sweep { limit: wire.limit, retention: Duration::from_millis(wire.retention_ms), unregistered })
+    Ok(Sweep {
+        limit: wire.limit,
+        retention: Duration::from_millis(wire.retention_ms),
+        unregistered,
+        marks_unreleased: false,
+    })
 }
 
 /// The version that added held messages.

@@ -287,7 +287,8 @@ impl MessageStore for Store {
                 dead.push((target, reason, old));
             }
         }
-        let command = Command::Sweep(Sweep { limit, retention, unregistered });
+        let marks_unreleased = self.inner.supports(Formats::V0_3);
+        let command = Command::Sweep(Sweep { limit, retention, unregistered, marks_unreleased });
         let proposal = Submitted { request: self.inner.ports.ids.request_id(), command };
         match self.inner.propose_in_term(term, proposal, deadline).await? {
             Reply::Swept(report) => Ok(SweepReport { dead, ..report }),

@@ -195,7 +195,11 @@ impl Consumers for ConsumerManager {
         let policy =
             registry.borrow().services.get(target).map(|service| service.retry.clone()).unwrap_or_default();
         let max_retries = self.allowed_retries(&policy, summary.max_retries);
-        let settlement = lease.nack(nack, &policy, max_retries, clock.now(), |bound| ids.random_below(bound));
+        let now = clock.now();
+        let mut settlement = lease.nack(nack, &policy, max_retries, now, |bound| ids.random_below(bound));
+        if let SettleOutcome::RetryAt { at, .. } = &mut settlement.outcome {
+            *at = now.plus(registry.borrow().jobs.min_backoff(target, summary.created_at)).max(*at);
+        }
         if queue.settle_leases(vec![settlement.clone()], deadline).await? != [true] {
             return Ok(None);
         }

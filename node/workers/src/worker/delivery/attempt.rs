@@ -424,7 +424,8 @@ impl AttemptRunner {
                 let has_called = classified.attempt != AttemptOutcome::HubFault;
                 let in_budget =
                     has_called.then(|| now.plus(self.shared.breakers.reserve_retry(&prepared.service)));
-                let at = [in_budget, after_others].into_iter().flatten().fold(at, Timestamp::max);
+                let after_jobs = Some(now.plus(self.shared.min_backoff(&claimed.message)));
+                let at = [in_budget, after_others, after_jobs].into_iter().flatten().fold(at, Timestamp::max);
                 SettleOutcome::RetryAt { at, counted }
             }
             // A failed test leaves no dead letter, so there is nothing to log.

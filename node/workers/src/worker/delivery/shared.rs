@@ -8,6 +8,7 @@ use hub_core::breaker::{CallPermit, Gate};
 use hub_core::control::Formats;
 use hub_core::delivery::{Admission, Settlement, may_call};
 use hub_core::id::{InstanceId, ServiceName};
+use hub_core::message::Message;
 use hub_core::port::{Check, Clock, DeliverySlots};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
@@ -126,6 +127,11 @@ impl Shared {
     /// The formats that the cluster writes.
     pub(super) fn formats(&self) -> Formats {
         self.registry.borrow().formats
+    }
+
+    /// See [`Jobs::min_backoff`](hub_core::job::Jobs::min_backoff).
+    pub(super) fn min_backoff(&self, message: &Message) -> Duration {
+        self.registry.borrow().jobs.min_backoff(&message.target, message.created_at)
     }
 
     pub(super) fn registry(&self) -> Registry {

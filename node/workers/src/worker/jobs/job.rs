@@ -1,6 +1,7 @@
 //! Works on one job during one term: counts its messages, then notes a page, works on it, and reports the result together with
 //! the next page.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,8 +23,8 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(4);
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff after a failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// How often to check whether a backlog has capacity again.
-const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often to check whether a backlog has capacity again, or attempts have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum messages in a page. The log contains their ids.
 pub(super) const MAX_PAGE_SIZE: u32 = 1_000;
 
@@ -68,12 +69,15 @@ impl<'a> JobRunner<'a> {
                     // A page that was only taken over has not failed.
                     let has_failed = is_indeterminate && lease.at.is_some();
                     lease = PageLease { at: Some(self.ports.clock.instant()), is_indeterminate };
+                    let is_waiting = progress.waits_for.is_some();
                     self.report(progress).await;
                     if has_failed {
                         tokio::time::sleep(RETRY_BACKOFF).await;
+                    } else if is_waiting {
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                 }
-                Ok(None) => tokio::time::sleep(BACKLOG_POLL_INTERVAL).await,
+                Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(error) => {
                     tracing::debug!(job = %self.id, %error, "a job cannot go on yet");
                     tokio::time::sleep(RETRY_BACKOFF).await;
@@ -154,17 +158,17 @@ impl<'a> JobRunner<'a> {
         self.ports.store.get(MessageId(Uuid::nil()), Consistency::Linearizable, deadline).await.map(drop)
     }
 
-    /// Counts the messages.
+    /// Counts the messages. One that changes its state meanwhile is read twice.
     async fn count(&self, job: &Job) -> Result<u64, StoreError> {
-        let mut matched = 0_u64;
+        let mut matched = HashSet::new();
         let mut cursor = Some(JobCursor::default());
         while let Some(at) = cursor.filter(|_| self.job().is_some()) {
             let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
             let found = scan(&*self.ports.store, &job.spec, at, MAX_PAGE_SIZE, deadline).await?;
-            matched = matched.saturating_add(found.records.len() as u64);
+            matched.extend(found.records.iter().map(|record| record.message.id));
             cursor = found.next;
         }
-        Ok(matched)
+        Ok(matched.len() as u64)
     }
 
     /// Reports to the cluster until the report has arrived. A repeated report has no effect.

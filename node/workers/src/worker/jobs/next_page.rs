@@ -2,6 +2,8 @@
 //!
 //! A job reads the messages of all targets with one cursor. A target without capacity is deferred: it gets a cursor of its own,
 //! and the others go on without it.
+//!
+//! A job that cancels makes several passes, because it cannot cancel a message during an attempt.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -9,7 +11,7 @@ use std::time::{Duration, Instant};
 use hub_core::control::Formats;
 use hub_core::id::ServiceName;
 use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, scan};
-use hub_core::message::Message;
+use hub_core::message::{Message, Status};
 use hub_core::port::{Scheduled, StoreError};
 
 use super::Ports;
@@ -20,6 +22,9 @@ use super::job::{CALL_TIMEOUT, MAX_PAGE_SIZE};
 const MIN_READ_SIZE: u32 = 100;
 /// How many batches without a match are read before the job reports its position.
 const MAX_EMPTY_READS: usize = 20;
+/// A job that cancels ends after this many passes in a row without a match. One pass misses a message whose attempt ends between
+/// the reads of two states.
+const EMPTY_PASSES: u8 = 2;
 /// How long a count of scheduled messages is reused, because counting reads all of them.
 const SCHEDULED_TTL: Duration = Duration::from_secs(5);
 
@@ -28,7 +33,7 @@ pub(super) struct NextPage {
     pub(super) items: Vec<JobItem>,
     pub(super) cursor: Option<JobCursor>,
     pub(super) deferred: DeferredTargets,
-    /// A target without capacity, if nothing else is left to do.
+    /// A target without capacity or with running attempts, if nothing else is left to do.
     pub(super) waits_for: Option<ServiceName>,
 }
 
@@ -37,6 +42,8 @@ pub(super) struct PageReader<'a> {
     ports: &'a Ports,
     /// The scheduled messages of targets, and until when that count is used.
     scheduled: HashMap<ServiceName, (Scheduled, Instant)>,
+    /// How many passes have begun since the last match.
+    passes_since_match: u8,
 }
 
 /// A page that is being filled.
@@ -49,7 +56,7 @@ struct PageBuilder<'a> {
     budgets: HashMap<ServiceName, BacklogBudget>,
     /// How long the targets' messages have been waiting, if the store may refuse the job's messages for that.
     waits: Vec<(ServiceName, Duration)>,
-    /// The targets that had no capacity.
+    /// The targets that had no capacity, or running attempts.
     blocked: BTreeSet<ServiceName>,
     /// Whether a cursor can go on without waiting for capacity.
     has_more: bool,
@@ -57,7 +64,7 @@ struct PageBuilder<'a> {
 
 impl<'a> PageReader<'a> {
     pub(super) fn new(ports: &'a Ports) -> Self {
-        Self { ports, scheduled: HashMap::new() }
+        Self { ports, scheduled: HashMap::new(), passes_since_match: 0 }
     }
 
     /// Reads the page that follows the job's current one.
@@ -101,6 +108,16 @@ impl<'a> PageReader<'a> {
                 }
             }
         }
+        // Each pass would find a message again that the store refuses for good.
+        if job.spec.action == Action::Cancel && job.counts.failed == 0 {
+            if !builder.items.is_empty() || !builder.blocked.is_empty() {
+                self.passes_since_match = 0;
+            }
+            if common.is_none() && self.passes_since_match < EMPTY_PASSES {
+                self.passes_since_match += 1;
+                common = Some(JobCursor::default());
+            }
+        }
         let waits_for = builder.blocked.pop_first().filter(|_| builder.items.is_empty() && !builder.has_more);
         Ok(NextPage { items: builder.items, cursor: common, deferred: builder.deferred, waits_for })
     }
@@ -123,7 +140,9 @@ impl<'a> PageReader<'a> {
             let found = scan(&*self.ports.store, &spec, cursor, limit, deadline).await?;
             for record in &found.records {
                 let message = &record.message;
-                if target.is_some() || !builder.deferred.contains_key(&message.target) {
+                if record.status == Status::Delivering {
+                    builder.blocked.insert(message.target.clone());
+                } else if target.is_some() || !builder.deferred.contains_key(&message.target) {
                     if builder.items.len() >= builder.capacity {
                         return Ok(Some(cursor));
                     }

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
+use hub_core::control::Formats;
 use hub_core::id::MessageId;
-use hub_core::job::{Action, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
+use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
 
@@ -61,6 +62,7 @@ impl PageRunner<'_> {
                 Some(ItemOutcome::Done) => tally.done += 1,
                 Some(ItemOutcome::Skipped) => tally.skipped += 1,
                 Some(ItemOutcome::Failed) => tally.failed += 1,
+                Some(ItemOutcome::Postponed) => {}
                 None => left.push(item),
             }
         }
@@ -100,20 +102,34 @@ impl PageRunner<'_> {
                 matches!(store.replay(item.id, until).await?, DeadLetterOutcome::Done(_))
             }
             Action::Discard => matches!(store.discard(item.id, until).await?, DeadLetterOutcome::Done(_)),
-            Action::Cancel => matches!(store.cancel(item.id, until).await?, CancelOutcome::Cancelled { .. }),
+            Action::Cancel => return self.cancel(item.id).await,
             Action::Resend => return self.resend(item.id).await,
         };
         Ok(if is_done { ItemOutcome::Done } else { ItemOutcome::Skipped })
+    }
+
+    async fn cancel(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
+        let may_postpone = self.ports.state.borrow().formats >= Formats::V0_3;
+        Ok(match self.ports.store.cancel(id, self.deadline).await? {
+            CancelOutcome::Cancelled { .. } => ItemOutcome::Done,
+            // A list that lags shows a message again that the job has already counted.
+            CancelOutcome::Conflict(Status::Delivering | Status::Cancelled) if may_postpone => {
+                ItemOutcome::Postponed
+            }
+            CancelOutcome::Conflict(_) | CancelOutcome::NotFound => ItemOutcome::Skipped,
+        })
     }
 
     /// Sends a message again as a new one. The store accepts it only once for each job.
     async fn resend(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
         let ports = self.ports;
         let old = ports.store.get(id, Consistency::Stale, self.deadline).await?;
-        let Some(old) = old.filter(|old| old.status.is_final() && old.status != Status::DeadLetter) else {
+        let now = ports.clock.now();
+        let Some(old) =
+            old.filter(|old| old.status.is_final() && Exclusion::find(&self.job.spec, old, now).is_none())
+        else {
             return Ok(ItemOutcome::Skipped);
         };
-        let now = ports.clock.now();
         let max_age = ports.state.borrow().max_age(&old.message.target);
         let max_age = max_age.unwrap_or_else(|| *ports.max_age.get());
         let new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {

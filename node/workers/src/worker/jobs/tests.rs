@@ -140,8 +140,18 @@ impl MessageStore for FakeStore {
         panic!("nothing is grouped")
     }
 
-    async fn cancel(&self, _: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
-        panic!("nothing is cancelled")
+    async fn cancel(&self, id: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
+        let mut records = self.records.lock();
+        let status = &mut records.get_mut(&id).unwrap().status;
+        // A node claims the first message just before the job gets to it.
+        if id.0.as_u128() == 1 && *status == Status::Pending {
+            *status = Status::Delivering;
+        }
+        if !matches!(status, Status::Pending | Status::Retrying) {
+            return Ok(CancelOutcome::Conflict(*status));
+        }
+        *status = Status::Cancelled;
+        Ok(CancelOutcome::Cancelled { may_have_arrived: false })
     }
 
     async fn replay(&self, id: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
@@ -444,4 +454,28 @@ async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
     }
     *harness.store.waited.lock() = BacklogLimits::default().age;
     assert_eq!(pages(&harness, |_| {}).await, [vec![10, 7, 4, 1], vec![]]);
+}
+
+#[tokio::test]
+async fn a_cancel_job_waits_for_running_attempts_and_counts_each_message_once() {
+    let harness = Harness::of(Action::Cancel, Formats::V0_3, 0);
+    let set = |numbers: std::ops::RangeInclusive<u128>, status| {
+        for number in numbers {
+            harness.store.records.lock().get_mut(&MessageId(Uuid::from_u128(number))).unwrap().status =
+                status;
+        }
+    };
+    let min_backoff = || harness.control.state.borrow().jobs.min_backoff(&stock(), Timestamp::EPOCH);
+    set(1..=12, Status::Pending);
+    set(2..=4, Status::Delivering);
+    let job = harness.lead_until(JobStatus::Waiting).await;
+    assert_eq!((job.matched, job.counts.done, job.remaining()), (Some(12), 8, Some(4)));
+    assert!(!min_backoff().is_zero());
+
+    harness.control.leadership.send_modify(|leadership| leadership.term += 1);
+    set(1..=3, Status::Retrying);
+    set(4..=4, Status::Delivered);
+    let job = harness.lead_until(JobStatus::Finished).await;
+    assert_eq!((job.matched, job.counts), (Some(12), JobCounts { done: 11, skipped: 1, failed: 0 }));
+    assert!(min_backoff().is_zero());
 }

@@ -24,7 +24,7 @@ const WRITE_BATCH: usize = 500;
 /// Time limit for one write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const DISCARDED: HoldResolution = HoldResolution::Drop { reason: "discarded" };
+const DISCARDED: HoldResolution = HoldResolution::Drop { reason: hub_core::hold::DISCARDED };
 
 /// A message whose sender's decision is overdue.
 pub(super) struct CheckBack {

@@ -181,7 +181,7 @@ impl Drop for Scanner<'_> {
     }
 }
 
-const NOT_ATTACHED: HoldResolution = HoldResolution::Drop { reason: "not_attached" };
+const NOT_ATTACHED: HoldResolution = HoldResolution::Drop { reason: hub_core::hold::NOT_ATTACHED };
 
 /// The transaction's decision about a message that is still held.
 fn hold_resolution(transaction: &Transaction, message: MessageId) -> Option<HoldResolution> {

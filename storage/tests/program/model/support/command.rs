@@ -190,6 +190,7 @@ impl CommandGenerator {
                 Command::Settle(all)
             }
             Op::Sweep(limit) => Command::Sweep(Sweep {
+                marks_unreleased: false,
                 limit: (*limit).into(),
                 retention: Duration::from_millis(RETENTION),
                 unregistered: vec![target(2)],

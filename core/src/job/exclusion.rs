@@ -1,0 +1,155 @@
+//! The messages that a job leaves alone although they meet its filter.
+
+use std::collections::BTreeMap;
+
+use hub_types::resend::RESENT_FROM;
+use serde::de::IgnoredAny;
+
+use super::{Action, JobSpec};
+use crate::hold;
+use crate::message::{Record, Status};
+use crate::time::Timestamp;
+
+/// Why a job leaves a message alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exclusion {
+    /// It was held, and never released.
+    Unreleased,
+    /// Its `expires_at` has passed.
+    Expired,
+    /// A saga has sent it.
+    Saga,
+    /// It has an ordering key.
+    Ordered,
+    /// An earlier resend has made it.
+    Resent,
+    /// It is a subscriber's copy, and the job takes its publication.
+    TopicCopy,
+}
+
+impl Exclusion {
+    /// Why the job must not take this message `now`, if it must not.
+    #[must_use]
+    pub fn find(spec: &JobSpec, record: &Record, now: Timestamp) -> Option<Self> {
+        if spec.action != Action::Resend {
+            return None;
+        }
+        let message = &record.message;
+        let takes_publications = spec.selector.target.is_none() && record.status == Status::Delivered;
+        if hold::is_unreleased(record.error_message.as_deref()) {
+            Some(Self::Unreleased)
+        } else if message.saga().is_some() {
+            Some(Self::Saga)
+        } else if record.status != Status::Expired && message.expires_at.is_some_and(|end| end <= now) {
+            Some(Self::Expired)
+        } else if !spec.selector.ids.is_empty() {
+            // The others only keep a filter from taking more than was meant.
+            None
+        } else if message.ordering_key.is_some() {
+            Some(Self::Ordered)
+        } else if message.metadata.as_deref().is_some_and(names_original) {
+            Some(Self::Resent)
+        } else {
+            (takes_publications && message.publication().is_some()).then_some(Self::TopicCopy)
+        }
+    }
+
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Unreleased => "unreleased",
+            Self::Expired => "expired",
+            Self::Saga => "saga",
+            Self::Ordered => "ordered",
+            Self::Resent => "resent",
+            Self::TopicCopy => "topic_copy",
+        }
+    }
+
+    /// A readable description.
+    #[must_use]
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Unreleased => "never released by the sender or the transaction",
+            Self::Expired => "past the expiry that the sender has set",
+            Self::Saga => "part of a saga, which would not know the new message",
+            Self::Ordered => "ordered by a key, which a job would mix up; resend by id, the oldest first",
+            Self::Resent => "made by an earlier resend",
+            Self::TopicCopy => "copied from a publication, which is resent itself",
+        }
+    }
+}
+
+fn names_original(metadata: &str) -> bool {
+    serde_json::from_str::<BTreeMap<String, IgnoredAny>>(metadata)
+        .is_ok_and(|entries| entries.contains_key(RESENT_FROM))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::record::tests::{dead, order};
+    use super::*;
+    use crate::message::Extras;
+
+    fn exclusion(status: Status, change: impl FnOnce(&mut JobSpec, &mut Record)) -> Option<Exclusion> {
+        let mut spec = order(Action::Resend);
+        let mut record = Record { status, ..dead(1, 5_000) };
+        change(&mut spec, &mut record);
+        Exclusion::find(&spec, &record, spec.started_at)
+    }
+
+    #[test]
+    fn an_unreleased_message_is_not_resent_even_by_its_id() {
+        assert_eq!(exclusion(Status::Cancelled, |_, _| {}), None);
+        for (status, error) in [
+            (Status::Cancelled, "rolled_back"),
+            (Status::Cancelled, "not_attached"),
+            (Status::Cancelled, "discarded"),
+            (Status::Expired, "never_released"),
+        ] {
+            let found = exclusion(status, |spec, record| {
+                spec.selector.ids = [record.message.id].into();
+                record.error_message = Some(error.into());
+            });
+            assert_eq!(found, Some(Exclusion::Unreleased), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_a_job_for_expired_messages_overrides_their_expiry() {
+        let expire =
+            |spec: &mut JobSpec, record: &mut Record| record.message.expires_at = Some(spec.started_at);
+        assert_eq!(exclusion(Status::Delivered, expire), Some(Exclusion::Expired));
+        assert_eq!(exclusion(Status::Expired, expire), None);
+    }
+
+    #[test]
+    fn a_filter_takes_no_resent_and_no_ordered_messages() {
+        let with_metadata = |text: &str| {
+            exclusion(Status::Delivered, |_, record| record.message.metadata = Some(text.into()))
+        };
+        assert_eq!(with_metadata(r#"{"a": 1e400, "resent_from": "1"}"#), Some(Exclusion::Resent));
+        assert_eq!(with_metadata(r#"{"a": {"resent_from": "1"}}"#), None);
+        let ordered =
+            exclusion(Status::Delivered, |_, record| record.message.ordering_key = Some("k".into()));
+        assert_eq!(ordered, Some(Exclusion::Ordered));
+    }
+
+    #[test]
+    fn a_subscriber_does_not_get_both_the_publication_and_its_copy() {
+        let copy_for = |target: Option<&str>| {
+            exclusion(Status::Delivered, |spec, record| {
+                spec.selector.target = target.map(|name| name.parse().unwrap());
+                record.message.extras = Some(Arc::new(Extras {
+                    topic: "news".parse().ok(),
+                    publication_id: Some(record.message.id),
+                    ..Extras::default()
+                }));
+            })
+        };
+        assert_eq!((copy_for(None), copy_for(Some("stock"))), (Some(Exclusion::TopicCopy), None));
+    }
+}

@@ -1,0 +1,16 @@
+//! The `error_message` of a held message that has ended without being released.
+
+/// Its transaction was rolled back.
+pub const ROLLED_BACK: &str = "rolled_back";
+/// It never joined its transaction.
+pub const NOT_ATTACHED: &str = "not_attached";
+/// Its sender discarded it.
+pub const DISCARDED: &str = "discarded";
+/// It expired before anybody decided.
+pub const NEVER_RELEASED: &str = "never_released";
+
+/// Whether a message with this error was held, and never released. The work that it announces may not have happened.
+#[must_use]
+pub fn is_unreleased(error_message: Option<&str>) -> bool {
+    matches!(error_message, Some(ROLLED_BACK | NOT_ATTACHED | DISCARDED | NEVER_RELEASED))
+}
