@@ -16,7 +16,7 @@ const MAX_MEMBERS: usize = 1_000;
 /// A node's entry. Its id never changes; its addresses may.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id, from the log index of the entry that admitted it.
+    /// Its id.
     pub id: NodeId,
     /// Random, created once in its data folder. Tells a copied folder from a restart of the original.
     pub incarnation: u128,
@@ -45,11 +45,10 @@ fn too_many_members(state: &State) -> Refusal {
     invalid("/node", &format!("cannot join: the cluster has {MAX_MEMBERS} nodes; remove those that are gone"))
 }
 
-/// The next node id: the log index, unless `last` is as high. Several admissions can share an entry, and the first node had its
-/// id before there was a log. Ids only rise, so none is reused, even after a removal.
-const fn next_id(last: u64, index: u64) -> u64 {
-    let next = last.saturating_add(1);
-    if index > next { index } else { next }
+/// The next node id. Ids only rise, so none is reused, even after a removal. Versions before 0.3 skip ahead to the log index.
+fn next_id(state: &State, index: u64) -> NodeId {
+    let next = state.last_node.0.saturating_add(1);
+    NodeId(if state.formats >= Formats::V0_3 { next } else { next.max(index) })
 }
 
 fn check_address(raft_addr: &str, rest_url: &str, version: &str) -> Result<(), Refusal> {
@@ -88,7 +87,7 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
         },
         None => match state.members.values().find(is_same_incarnation) {
             Some(member) => (member.id, Some(member.clone())),
-            None => (NodeId(next_id(state.last_node.0, index)), None),
+            None => (next_id(state, index), None),
         },
     };
     let (draining, joined_at) = match &old {

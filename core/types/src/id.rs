@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::hash::StableHash;
 use crate::time::Timestamp;
 
-/// A node of the cluster. Allocated from a log index, never used twice.
+/// A node of the cluster. No id is used twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);

@@ -389,7 +389,9 @@ fn admit(
         },
         None => match plain.members.iter().find(|(_, member)| member.0 == own) {
             Some((id, _)) => *id,
-            None => index.max(plain.last_node + 1),
+            // The first member sets the formats.
+            None if plain.last_node == 0 => index.max(1),
+            None => plain.last_node + 1,
         },
     };
     let (draining, joined) = plain.members.get(&id).map_or((false, plain.clock), |old| (old.2, old.3));
