@@ -35,12 +35,8 @@ impl ServiceStatus {
         if !service.is_pushed() {
             return Self::Passing;
         }
-        let is_checked = service.health_check.kind != CheckKind::None;
         match Self::of_instances(service) {
-            Self::Passing if !is_checked => {
-                let breaker = state.breakers.get(&service.name);
-                if breaker.is_some_and(|record| record.is_tripped()) { Self::Critical } else { Self::Passing }
-            }
+            Self::Passing if fails_unchecked(service, state) => Self::Critical,
             status => status,
         }
     }
@@ -76,6 +72,12 @@ impl ServiceStatus {
     }
 }
 
+/// Whether the service has no health check, and its circuit breaker has found that deliveries fail.
+fn fails_unchecked(service: &Service, state: &control::State) -> bool {
+    service.health_check.kind == CheckKind::None
+        && state.breakers.get(&service.name).is_some_and(|record| record.is_tripped())
+}
+
 /// Health of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -86,6 +88,13 @@ pub enum HealthView {
     Warning,
     /// It does not answer, or reports an error.
     Critical,
+}
+
+impl HealthView {
+    /// The health of an instance. Without a check, it is that of its service.
+    pub(super) fn of(instance: &Instance, service: &Service, state: &control::State) -> Self {
+        if fails_unchecked(service, state) { Self::Critical } else { instance.health.into() }
+    }
 }
 
 impl From<Health> for HealthView {
@@ -150,7 +159,7 @@ pub struct InstanceHealth {
     pub id: String,
     /// Its base URL.
     pub url: String,
-    /// The result of the checks.
+    /// The result of the checks. Without checks, `critical` while the circuit breaker is open.
     pub health: HealthView,
     /// Whether an operator has put it into maintenance.
     pub maintenance: bool,
@@ -228,7 +237,7 @@ impl ServiceHealth {
             InstanceHealth {
                 id: instance.id.to_string(),
                 url: instance.url.to_string(),
-                health: instance.health.into(),
+                health: HealthView::of(instance, service, state),
                 maintenance: instance.maintenance,
                 health_since: instance.health_since,
                 checked_by: report.and_then(|report| report.checked_by).map(|node| node.0),
@@ -283,7 +292,7 @@ impl From<(&Service, &control::State)> for HealthSummary {
             pause: service.pause.as_ref().map(ServicePause::from),
             mode: service.delivery.mode.as_str(),
             checked: service.health_check.kind != CheckKind::None,
-            available: service.deliverable().count(),
+            available: if fails_unchecked(service, state) { 0 } else { service.deliverable().count() },
             total: service.instances.len(),
         }
     }

@@ -197,7 +197,14 @@ impl ServiceView {
             paused: service.paused,
             pause: service.pause.as_ref().map(ServicePause::from),
             protected: service.is_protected(),
-            instances: service.instances.values().map(InstanceView::from).collect(),
+            instances: service
+                .instances
+                .values()
+                .map(|instance| InstanceView {
+                    health: HealthView::of(instance, service, state),
+                    ..instance.into()
+                })
+                .collect(),
             delivery: DeliveryView {
                 mode: delivery.mode.as_str(),
                 path: delivery.path.to_string(),
