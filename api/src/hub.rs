@@ -11,11 +11,12 @@ use hub_core::message::NewMessage;
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backups, BreakerPeers, BreakerView, Clock, ClusterControl,
     Committed, ConsumerQueue, Consumers, DirectDelivery, HealthReports, Heartbeats, IdSource, MessageStore,
-    MessageWatcher, ProposeError, ReadError, Replicator, SharedCache, Span, SpanKind, StoreError, Submitted,
-    Tracer, TransactionNotifier, TransactionStore,
+    MessageWatcher, NodeStats, ProposeError, ReadError, Replicator, SharedCache, Span, SpanKind, StoreError,
+    Submitted, Tracer, TransactionNotifier, TransactionStore,
 };
 use hub_core::registry::Service;
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -76,6 +77,10 @@ pub struct Ports {
     pub heartbeats: Arc<dyn Heartbeats>,
     /// Delivers test messages.
     pub direct: Arc<dyn DirectDelivery>,
+    /// Counts this node's traffic.
+    pub stats: Recorder,
+    /// The statistics of all nodes.
+    pub node_stats: Arc<dyn NodeStats>,
     /// Takes backups.
     pub backups: Arc<dyn Backups>,
     /// The clock.
@@ -116,6 +121,8 @@ pub struct Hub {
     pub(crate) peer_breakers: Arc<dyn BreakerPeers>,
     pub(crate) heartbeats: Arc<dyn Heartbeats>,
     pub(crate) direct: Arc<dyn DirectDelivery>,
+    pub(crate) stats: Recorder,
+    pub(crate) node_stats: Arc<dyn NodeStats>,
     pub(crate) backups: Arc<dyn Backups>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ids: Arc<dyn IdSource>,
@@ -157,6 +164,8 @@ impl Hub {
             peer_breakers: ports.peer_breakers,
             heartbeats: ports.heartbeats,
             direct: ports.direct,
+            stats: ports.stats,
+            node_stats: ports.node_stats,
             backups: ports.backups,
             clock: ports.clock,
             ids: ports.ids,
@@ -185,13 +194,14 @@ impl Hub {
         self.shutdown.clone()
     }
 
-    /// Reads the counters of messages for the traffic of the last hour. Call this once a minute.
+    /// Reads the counters of messages for the overview and the statistics. Call this once a minute.
     ///
     /// # Errors
     /// The store does not answer.
     pub async fn sample_traffic(&self) -> Result<(), StoreError> {
         let backlogs = self.store_call(self.deadline(), self.store.backlogs()).await?;
         self.traffic.record(self.clock.now(), &backlogs);
+        self.stats.sample_backlogs(&backlogs);
         Ok(())
     }
 
@@ -315,7 +325,8 @@ impl Hub {
         deadline: Instant,
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         let commit = self.tracer.as_deref().and_then(|tracer| CommitSpan::begin(tracer, &messages));
-        let accepted = self.store_call(deadline, self.store.accept(messages, mode, deadline)).await;
+        let accepted =
+            self.store_call(deadline, self.stats.accept(&*self.store, messages, mode, deadline)).await;
         if let Some(commit) = commit {
             commit.end(&accepted);
         }

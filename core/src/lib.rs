@@ -23,6 +23,7 @@ pub mod registry;
 pub mod reloadable;
 pub mod saga;
 pub mod schedule;
+pub mod stats;
 pub mod time;
 pub mod topic;
 pub mod trace;

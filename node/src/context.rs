@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use hub_core::error::code;
 use hub_core::port::{Clock, IdSource, Tracer};
+use hub_core::stats::Recorder;
 use hub_node_workers::clock::HubClock;
 use hub_node_workers::ids::Ids;
 use hub_node_workers::lifecycle::{Stage, Tasks};
@@ -30,6 +31,8 @@ pub(crate) struct NodeContext {
     pub clock: Arc<HubClock>,
     /// Ids and random numbers.
     pub ids: Arc<dyn IdSource>,
+    /// Counts the traffic.
+    pub stats: Recorder,
     /// The tasks.
     pub tasks: Tasks,
     /// The id of the database that stores the messages; set once the database was reached.
@@ -59,7 +62,8 @@ impl NodeContext {
         let ids = Arc::new(Ids::new());
         let database_id = Arc::default();
         let tracer = None;
-        Ok(Self { config, settings, registry, clock, ids, tasks, database_id, tls, tracer })
+        let stats = Recorder::new(Arc::clone(&clock) as Arc<dyn Clock>);
+        Ok(Self { config, settings, registry, clock, ids, stats, tasks, database_id, tls, tracer })
     }
 
     /// The clocks as a port.

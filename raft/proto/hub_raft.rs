@@ -889,6 +889,18 @@ pub mod rest {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatsRequest {
+    /// JSON of a `stats::Query`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub query: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatsReply {
+    /// JSON of a `stats::NodeReport`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub report: ::prost::bytes::Bytes,
+}
 /// Generated client implementations.
 pub mod raft_client {
     #![allow(
@@ -1528,6 +1540,7 @@ unary_service! {
     "/hub.raft.v1.Hub/Check" check(CheckRequest) -> CheckReply;
     "/hub.raft.v1.Hub/SeeWindow" see_window(WindowRequest) -> WindowReply;
     "/hub.raft.v1.Hub/SeeChecks" see_checks(ChecksRequest) -> ChecksReply;
+    "/hub.raft.v1.Hub/Stats" stats(StatsRequest) -> StatsReply;
     "/hub.raft.v1.Hub/Invite" invite(InviteRequest) -> InviteReply;
     "/hub.raft.v1.Hub/Promise" promise(PromiseRequest) -> PromiseReply;
     "/hub.raft.v1.Hub/Copy" copy(CopyRequest) -> CopyReply;

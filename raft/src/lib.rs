@@ -30,7 +30,7 @@ pub use membership::{
 };
 pub use network::{
     BootstrapPromiseFn, BreakerRpc, ClusterKey, HandshakeError, HeadroomTracker, HealthRpc, Invitation,
-    Refusal, RepairRpc, Transport, TransportOptions, TroublesFn,
+    Refusal, RepairRpc, StatsFn, StatsRpc, Transport, TransportOptions, TroublesFn,
 };
 pub use peers::Peers;
 pub use state_machine::{MemoryOptions, MemoryState, View, with_single_member};

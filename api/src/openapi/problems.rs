@@ -177,7 +177,8 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "transferLeader" => (Some(OPERATORS), &[BODY, CLUSTER, &[code::NO_GROUP]]),
         "resumeCluster" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE]),
         "finishUpgrade" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::OLD_NODES]]),
-        "getOverview" => {
+        "listServiceStats" => (Some(&[Scope::ServicesRead, Scope::ClusterAdmin]), &[CONTROL]),
+        "getOverview" | "getStats" => {
             (Some(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin]), &[CONTROL, STORE])
         }
         "backUpCluster" => (Some(OPERATORS), &[CONTROL, STORE, &[code::DISK_LOW]]),

@@ -15,6 +15,7 @@ mod saga;
 mod schedule;
 pub mod service;
 pub(crate) mod session;
+mod stats;
 mod topic;
 pub mod transaction;
 mod transaction_lookup;
@@ -45,6 +46,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(audit::routes())
         .merge(cluster::routes())
         .merge(overview::routes())
+        .merge(stats::routes())
         .merge(session::routes())
 }
 

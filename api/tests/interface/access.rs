@@ -170,6 +170,8 @@ async fn scopes() {
         ),
         (Call::post("/api/v1/circuit-breakers/shop/reset"), &[Scope::BreakersAdmin]),
         (Call::get("/api/v1/cluster"), &[Scope::ServicesRead, Scope::ClusterAdmin]),
+        (Call::get("/api/v1/stats"), &[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin]),
+        (Call::get("/api/v1/stats/services"), &[Scope::ServicesRead, Scope::ClusterAdmin]),
         (Call::get("/api/v1/overview"), &[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin]),
         (Call::post("/api/v1/cluster/drain"), &[Scope::ClusterAdmin]),
         (Call::get("/api/v1/cluster/backup"), &[Scope::ClusterAdmin]),

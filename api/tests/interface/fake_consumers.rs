@@ -24,6 +24,7 @@ fn attempt(record: &Record) -> u32 {
 fn summary(record: &Record) -> Summary {
     let message = &record.message;
     Summary {
+        sender: message.sender.clone(),
         target: message.target.clone(),
         created_at: message.created_at,
         status: record.status,

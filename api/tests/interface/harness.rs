@@ -14,6 +14,7 @@ use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, Reply};
 use hub_core::id::{NodeId, RequestId};
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -22,6 +23,7 @@ use uuid::Uuid;
 use crate::fake_consumers::FakeConsumers;
 use crate::fakes::{FakeIds, Fakes, NOW_MS};
 use crate::schema::with_components;
+use crate::stats::FakeNodeStats;
 
 /// The cluster's key.
 pub const SECRET: &[u8] = b"a secret of more than thirty-two bytes";
@@ -31,6 +33,7 @@ static DOCUMENT: LazyLock<Value> =
     LazyLock::new(|| closed(serde_json::from_str(&hub_api::document("0.0.0")).unwrap()));
 
 pub struct Harness {
+    pub stats: Recorder,
     pub router: Router,
     pub hub: Arc<Hub>,
     pub fakes: Fakes,
@@ -242,7 +245,10 @@ impl Harness {
             if url.contains("169.254.") { Err("leads to a metadata address".into()) } else { Ok(()) }
         });
         let consumers = Arc::new(FakeConsumers(fakes.store.clone()));
+        let stats = Recorder::new(fakes.clock.clone());
         let hub = Hub::new(Ports {
+            stats: stats.clone(),
+            node_stats: Arc::new(FakeNodeStats(stats.clone())),
             consumer_queue: consumers.clone(),
             watcher: consumers.clone(),
             consumers,
@@ -269,7 +275,7 @@ impl Harness {
             options: options.clone(),
         })
         .unwrap();
-        Self { router: router(Arc::clone(&hub)), hub, fakes, verifier, options }
+        Self { router: router(Arc::clone(&hub)), hub, fakes, verifier, options, stats }
     }
 
     /// Calls, and checks the response against the document.

@@ -50,6 +50,7 @@ mod schema;
 mod server;
 mod service_options;
 mod services;
+mod stats;
 mod topics;
 mod transactions;
 mod unreleased;

@@ -154,6 +154,7 @@ mod tests {
 
     fn third_attempt(owner: Option<NodeId>) -> Summary {
         Summary {
+            sender: "shop".parse().unwrap(),
             target: "printer".parse().unwrap(),
             created_at: NOW,
             status: if owner.is_some() { Status::Delivering } else { Status::Retrying },

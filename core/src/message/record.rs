@@ -10,6 +10,7 @@ use crate::delivery::AttemptOutcome;
 use crate::hold::NEVER_RELEASED;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::origin::ScheduleOrigin;
+use crate::stats::Flow;
 use crate::time::Timestamp;
 
 /// The parts of a message that do not change after acceptance: the envelope that is sent to the target.
@@ -50,6 +51,12 @@ impl Message {
     #[must_use]
     pub fn keeps_reply(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.keep_reply)
+    }
+
+    /// Where it counts in the statistics.
+    #[must_use]
+    pub fn flow(&self) -> Flow {
+        Flow::new(&self.sender, &self.target, self.extras.as_deref())
     }
 
     /// The topic and the publication, if this is a subscriber's copy.

@@ -9,6 +9,8 @@ use crate::time::Timestamp;
 /// Where a message stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
+    /// The sending service.
+    pub sender: ServiceName,
     /// The target service.
     pub target: ServiceName,
     /// When it was accepted.

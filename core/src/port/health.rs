@@ -33,14 +33,14 @@ pub struct CheckReport {
     pub last: Option<CheckResult>,
 }
 
-/// Why the last checks of another node are not known.
+/// Why another node has not reported what it keeps in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerQueryError {
     /// It did not answer in time.
     #[error("does not answer")]
     Unreachable,
     /// It runs a version that cannot answer this.
-    #[error("runs a version that does not tell other nodes about its checks")]
+    #[error("runs a version that does not tell other nodes about this")]
     Unsupported,
 }
 

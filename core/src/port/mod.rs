@@ -15,6 +15,7 @@ mod message_store;
 mod replicator;
 mod shared_cache;
 mod state_machine;
+mod stats;
 mod tracer;
 mod transaction_projection;
 mod transactions;
@@ -48,6 +49,7 @@ pub use shared_cache::{CacheError, SharedCache, is_cacheable};
 pub use state_machine::{
     AppliedMark, Checkpoint, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError,
 };
+pub use stats::NodeStats;
 pub use tracer::{Span, SpanKind, Tracer, Value};
 pub use transaction_projection::TransactionProjection;
 pub use transactions::{HeldMessage, HoldResolution, TransactionNotifier, TransactionStore, WaitUntil};

@@ -8,8 +8,8 @@ use hub_api::{Hub, Options, Ports, SESSION_COOKIE, Server, ServerOptions, Shutdo
 use hub_core::control::{Command, Reply, State};
 use hub_core::message::Limits;
 use hub_core::port::{
-    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, MessageStore, Replicator,
-    SharedCache, TransactionNotifier, TransactionStore,
+    AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, MessageStore, NodeStats,
+    Replicator, SharedCache, TransactionNotifier, TransactionStore,
 };
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
@@ -60,6 +60,8 @@ pub(crate) struct Parts {
     pub breakers: Arc<dyn BreakerView>,
     /// The breakers as the other nodes see them.
     pub breaker_peers: Arc<dyn BreakerPeers>,
+    /// The statistics of all nodes.
+    pub node_stats: Arc<dyn NodeStats>,
     /// Takes backups.
     pub backups: Arc<dyn Backups>,
     /// Which URLs may be registered.
@@ -96,6 +98,8 @@ pub(crate) fn start(
         heartbeats: parts.instances.heartbeats,
         direct: parts.instances.direct,
         backups: parts.backups,
+        stats: context.stats.clone(),
+        node_stats: parts.node_stats,
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         urls: Arc::new(move |url| targets.check_url(url)),

@@ -68,6 +68,7 @@ pub(super) fn start(
         registry: groups.state.clone(),
         max_retries: context.settings.select(|config| config.delivery.max_retries),
         clock: context.dyn_clock(),
+        stats: context.stats.clone(),
         ids: Arc::clone(&context.ids),
         metrics,
     }
@@ -83,6 +84,7 @@ pub(super) fn start(
         is_delivering: Arc::new(move || delivery.is_delivering()),
         max_age: context.settings.select(|config| config.messages.max_age),
         clock: context.dyn_clock(),
+        stats: context.stats.clone(),
     }
     .build(&context.registry)
     .map_err(metrics_error)?;
@@ -113,6 +115,7 @@ fn start_drivers(
         queue: Arc::clone(&groups.messages.consumers),
         max_age: context.settings.select(|config| config.messages.max_age),
         clock: context.dyn_clock(),
+        stats: context.stats.clone(),
     };
     let archive = Arc::clone(&groups.messages.transactions);
     let retention = context.settings.select(|config| config.messages.retention);

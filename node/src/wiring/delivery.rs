@@ -99,6 +99,7 @@ pub(crate) fn start(
                 ids: Arc::clone(&context.ids),
                 node: ports.node,
                 tracer: context.tracer.clone(),
+                stats: context.stats.clone(),
                 metrics: context.registry.clone(),
             },
         )

@@ -36,6 +36,7 @@ pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandl
     });
     context.tasks.spawn_worker(task("hastener"), rescheduler);
     let jobs = JobScheduler::new(jobs::Ports {
+        stats: context.stats.clone(),
         state: groups.state.clone(),
         leadership: leadership.clone(),
         control: groups.proposals(),

@@ -10,6 +10,7 @@ use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Backups, Clock, ClusterControl, Group, Replicator, StateMachine};
+use hub_core::stats::NodeReport;
 use hub_core::time::{ClockSample, Timestamp};
 use hub_node_workers::clock::{
     ClockFollower, ClockSampler, DATE_WAIT_TIMEOUT, HubClock, SamplerMetrics, implausible_clock,
@@ -22,7 +23,7 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskFailure, TaskKin
 use hub_node_workers::targets::TargetPolicy;
 use hub_node_workers::worker::breaker_state::BreakerStateExporter;
 use hub_outbound::SystemResolver;
-use hub_raft::{BreakerRpc, HealthRpc, Peers, ReconcilerOptions, Transport};
+use hub_raft::{BreakerRpc, HealthRpc, Peers, ReconcilerOptions, StatsRpc, Transport};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -49,6 +50,7 @@ use crate::settings::Settings;
 use crate::split_brain::fence::{self, FenceReason};
 use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
+use crate::telemetry::disk_space;
 use crate::watchers::drain::{self, IsLive};
 use crate::watchers::{incidents, restore_hold, upgrade};
 use crate::{VERSION, auth};
@@ -165,6 +167,7 @@ impl Node {
             consumer_queue: Arc::clone(&groups.messages.consumers),
             breakers: Arc::new(groups.breakers.clone()),
             breaker_peers: Arc::new(BreakerRpc::new(&transport)),
+            node_stats: Arc::new(share_stats(&context, &transport, folder.path())),
             targets,
             access,
         };
@@ -487,6 +490,18 @@ fn start_delivery(
     transport.set_health_handler(Arc::clone(&health.responder));
     transport.set_breaker_handler(Arc::new(groups.breakers.clone()));
     Ok((health, consumers::start(context, transport.node(), groups, metrics)?))
+}
+
+/// Offers this node's statistics to the others, and returns the client for those of all nodes.
+fn share_stats(context: &NodeContext, transport: &Transport, folder: &Path) -> StatsRpc {
+    let recorder = context.stats.clone();
+    let folder = folder.to_owned();
+    transport.set_stats_source(Arc::new(move |query| NodeReport {
+        uptime: recorder.uptime(),
+        free_disk_bytes: disk_space(&folder).ok().map(|(free, _)| free),
+        traffic: recorder.report(query),
+    }));
+    StatsRpc::new(transport)
 }
 
 /// Takes backups of this node, whose data is in `folder`.

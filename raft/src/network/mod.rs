@@ -16,6 +16,7 @@ mod invitation;
 mod key;
 mod repair;
 mod server;
+mod stats;
 mod transport;
 
 pub use breaker::BreakerRpc;
@@ -28,6 +29,7 @@ pub use invitation::Invitation;
 pub use key::ClusterKey;
 pub use repair::RepairRpc;
 pub(crate) use server::{GroupEndpoint, JoinService, SnapshotParts};
+pub use stats::{StatsFn, StatsRpc};
 pub(crate) use transport::TransportInner;
 pub use transport::{BootstrapPromiseFn, Transport, TransportOptions, TroublesFn};
 

@@ -19,7 +19,7 @@ use super::handshake::PeerRole;
 use super::health;
 use super::incoming::PeerIdentity;
 use super::transport::TransportInner;
-use super::{breaker, repair};
+use super::{breaker, repair, stats};
 use crate::proto::raft_server::Raft;
 use crate::proto::{self as pb, Hub, Malformed};
 use crate::type_config::C;
@@ -269,6 +269,11 @@ impl Hub for PeerService {
         Self::require_member(&request)?;
         let breakers = self.transport.breakers()?;
         Ok(breaker::handle_window_request(&*breakers, &request.into_inner()))
+    }
+
+    async fn stats(&self, request: Request<pb::StatsRequest>) -> Result<pb::StatsReply, Status> {
+        Self::require_member(&request)?;
+        stats::handle_stats_request(&self.transport, &request.into_inner()).await
     }
 
     async fn see_checks(&self, request: Request<pb::ChecksRequest>) -> Result<pb::ChecksReply, Status> {

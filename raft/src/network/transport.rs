@@ -28,6 +28,7 @@ use super::incoming::{PeerIdentity, accept};
 use super::invitation::Invitation;
 use super::key::ClusterKey;
 use super::server::{GroupEndpoint, JoinService, PeerService};
+use super::stats::StatsFn;
 use crate::proto::raft_server::RaftServer;
 use crate::proto::{HubClient, HubServer, MAX_MESSAGE_SIZE};
 use crate::spawn::Tasks;
@@ -85,6 +86,7 @@ pub(crate) struct TransportInner {
     pub(super) join_service: OnceLock<Arc<dyn JoinService>>,
     health: Mutex<Option<Arc<dyn HealthResponder>>>,
     breakers: Mutex<Option<Arc<dyn BreakerView>>>,
+    stats: Mutex<Option<StatsFn>>,
     replicas: Mutex<Option<Arc<dyn MessageReplicas>>>,
     pub(crate) headroom: HeadroomTracker,
     /// This node is about to stop.
@@ -143,6 +145,7 @@ impl TransportOptions {
             join_service: OnceLock::new(),
             health: Mutex::default(),
             breakers: Mutex::default(),
+            stats: Mutex::default(),
             replicas: Mutex::default(),
             headroom: HeadroomTracker::new(),
             leaving: AtomicBool::new(false),
@@ -335,6 +338,10 @@ impl TransportInner {
         breakers.ok_or_else(|| Status::unavailable("this node does not answer questions about targets yet"))
     }
 
+    pub(super) fn stats_source(&self) -> Result<StatsFn, Status> {
+        self.stats.lock().clone().ok_or_else(|| Status::unavailable("this node has no statistics yet"))
+    }
+
     pub(super) fn repair_handler(&self) -> Result<Arc<dyn MessageReplicas>, Status> {
         let replicas = self.replicas.lock().clone();
         replicas.ok_or_else(|| Status::unavailable("this node does not provide copies of messages"))
@@ -447,6 +454,11 @@ impl Transport {
     /// Sets the component that answers other nodes' questions about targets, until shutdown.
     pub fn set_breaker_handler(&self, breakers: Arc<dyn BreakerView>) {
         *self.inner.breakers.lock() = Some(breakers);
+    }
+
+    /// Sets the source of this node's statistics.
+    pub fn set_stats_source(&self, source: StatsFn) {
+        *self.inner.stats.lock() = Some(source);
     }
 
     /// Sets the component that gives other nodes intact copies of messages, until shutdown.

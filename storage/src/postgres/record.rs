@@ -50,7 +50,7 @@ pub(super) static SELECT_MANY: LazyLock<String> = LazyLock::new(|| {
 });
 
 pub(super) const SELECT_SUMMARIES: &str = "SELECT m.id, m.target_service, hub_millis(m.created_at) AS created_at, m.max_retries, \
-     m.extras, m.ordering_key IS NOT NULL AS has_ordering_key, coalesce(d.status, m.status) AS status, \
+     m.sender_service, m.extras, m.ordering_key IS NOT NULL AS has_ordering_key, coalesce(d.status, m.status) AS status, \
      coalesce(d.attempt, m.attempt) AS attempt, coalesce(d.retry_count, m.retry_count) AS retry_count, d.owner, \
      hub_millis(hub_now()) - hub_millis(d.claimed_at) AS claim_age, \
      coalesce(d.may_have_arrived, m.may_have_arrived) AS may_have_arrived \
@@ -133,6 +133,7 @@ fn read_summary(row: &PgRow, now: Timestamp) -> Result<Summary, PgError> {
     };
     let max_retries: Option<i16> = row::get(row, "max_retries")?;
     Ok(Summary {
+        sender: row::service(row, "sender_service")?,
         target: row::service(row, "target_service")?,
         created_at: row::time(row, "created_at")?,
         status: row::status(row, "status")?,

@@ -41,7 +41,7 @@ static SELECT_SUMMARIES: LazyLock<BulkStatement> = LazyLock::new(|| {
          coalesce(d.retry_count, m.retry_count) AS retry_count, m.ordering_key IS NOT NULL AS has_ordering_key, \
          coalesce(d.may_have_arrived, m.may_have_arrived) AS may_have_arrived, {} \
          FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
-        select_list("m", &["id", "target_service", "created_at", "max_retries", "extras"]),
+        select_list("m", &["id", "sender_service", "target_service", "created_at", "max_retries", "extras"]),
         select_list("d", &["owner", "claimed_at"])
     );
     BulkStatement::in_list("reading the states of messages", &head)
@@ -140,6 +140,7 @@ fn read_summary(row: &SqliteRow) -> Result<Summary, DbError> {
     let owner = column::get::<Option<i64>>(row, "owner")?.map(|owner| NodeId(owner.cast_unsigned()));
     let claimed_at = column::optional_time(row, "claimed_at")?;
     Ok(Summary {
+        sender: column::parse(row, "sender_service")?,
         target: column::parse(row, "target_service")?,
         created_at: column::time(row, "created_at")?,
         status: column::parse(row, "status")?,

@@ -93,7 +93,7 @@ pub enum EffectiveState {
 }
 
 impl EffectiveState {
-    fn of(record: &Record, now: Timestamp) -> Self {
+    pub(crate) fn of(record: &Record, now: Timestamp) -> Self {
         let mode_stands = record.mode_until.is_none_or(|until| until > now);
         match (record.mode, &record.phase) {
             (Mode::ForcedOpen, _) if mode_stands => Self::ForcedOpen,

@@ -128,9 +128,9 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
 }
 
 /// The backlog of each service, and how long its first deliverable message has been waiting.
-type BacklogsAndWaits = (BTreeMap<ServiceName, Backlog>, BTreeMap<ServiceName, Duration>);
+pub(super) type BacklogsAndWaits = (BTreeMap<ServiceName, Backlog>, BTreeMap<ServiceName, Duration>);
 
-async fn read_backlogs(hub: &Hub) -> Result<BacklogsAndWaits, StoreError> {
+pub(super) async fn read_backlogs(hub: &Hub) -> Result<BacklogsAndWaits, StoreError> {
     let deadline = hub.deadline();
     let backlogs = hub.store_call(deadline, hub.store.backlogs()).await?;
     let waits = hub.store_call(deadline, hub.store.head_wait_times()).await?;

@@ -39,14 +39,14 @@ fn may_read(caller: &Caller, service: &ServiceName) -> Result<(), Problem> {
 }
 
 /// A filter for services.
-pub(super) struct Filter {
+pub(crate) struct Filter {
     tag: Option<String>,
     status: Option<ServiceStatus>,
 }
 
 impl Filter {
     /// Reads the `tag` and `status` parameters.
-    pub(super) fn from_params(params: &mut Params) -> Self {
+    pub(crate) fn from_params(params: &mut Params) -> Self {
         let word = params.text("status");
         let status = word.as_deref().and_then(ServiceStatus::parse);
         if word.is_some() && status.is_none() {
@@ -56,7 +56,7 @@ impl Filter {
     }
 
     /// Whether this service matches.
-    pub(super) fn matches(&self, service: &Service, state: &control::State) -> bool {
+    pub(crate) fn matches(&self, service: &Service, state: &control::State) -> bool {
         self.tag.as_deref().is_none_or(|tag| service.tags.iter().any(|own| &**own == tag))
             && self.status.is_none_or(|status| ServiceStatus::of(service, state) == status)
     }

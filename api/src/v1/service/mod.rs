@@ -28,6 +28,7 @@ pub use input::{
     DeliveryInput, HealthCheckInput, InstanceInput, MaintenanceInput, RegistrationInput, RetryInput,
     SecretInput, TransactionsInput,
 };
+pub(super) use list::Filter as ServiceFilter;
 pub(super) use secret::generate_secret;
 pub use view::{
     BacklogView, DeliveryView, HealthCheckView, InstanceView, RegisteredView, RetryView, Route, RoutesView,

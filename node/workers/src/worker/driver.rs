@@ -16,6 +16,7 @@ use hub_core::port::{
     Replicator, StoreError, Submitted,
 };
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use tokio::task::{AbortHandle, JoinSet};
@@ -55,6 +56,8 @@ pub struct Ports {
     pub max_age: Reloadable<Duration>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Counts the traffic.
+    pub stats: Recorder,
 }
 
 impl Ports {
@@ -82,7 +85,7 @@ impl Ports {
         mode: AcceptMode,
         deadline: Instant,
     ) -> Result<Result<Accepted, AcceptRefusal>, StoreError> {
-        let result = self.store.accept(vec![message], mode, deadline).await?.pop();
+        let result = self.stats.accept(&*self.store, vec![message], mode, deadline).await?.pop();
         result.ok_or_else(|| StoreError::Unknown("the store gave no result".into()))
     }
 

@@ -7,6 +7,7 @@ use hub_core::control::{Command, Formats, State};
 use hub_core::id::NodeId;
 use hub_core::message::{Filter, Record};
 use hub_core::port::{BacklogLimits, Clock, MessageStore};
+use hub_core::stats::Recorder;
 use hub_core::time::{Moment, Timestamp};
 use hub_storage::suite::ManualClock;
 use tokio::task::JoinSet;
@@ -57,6 +58,7 @@ impl DriverHarness {
         let control = FakeControl::new(NodeId(1), &embedded.clock);
         control.apply(Command::FinishUpgrade(Formats::NEWEST));
         let ports = Ports {
+            stats: Recorder::new(embedded.clock.clone()),
             registry: control.state.subscribe(),
             control: control.clone(),
             store: embedded.store.clone(),

@@ -60,6 +60,7 @@ pub(in crate::sqlite) struct MessageLocations<'a> {
 /// The summary of a message as it was accepted.
 pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
     Summary {
+        sender: message.sender.clone(),
         target: message.target.clone(),
         created_at: message.created_at,
         status: initial_status(message),

@@ -18,6 +18,8 @@ use hub_core::port::{
 };
 use hub_core::registry::{DeliveryMode, Service};
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::{Flow, Recorder};
+use hub_core::time::Timestamp;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 pub use self::waiting::WaitingConsumers;
@@ -43,6 +45,8 @@ pub struct Ports {
     pub ids: Arc<dyn IdSource>,
     /// The metrics of delivery.
     pub metrics: Arc<Metrics>,
+    /// Counts the traffic.
+    pub stats: Recorder,
 }
 
 impl Ports {
@@ -125,6 +129,16 @@ impl ConsumerManager {
         }
     }
 
+    fn count_attempt(&self, summary: &Summary, outcome: AttemptOutcome, now: Timestamp) {
+        self.ports.metrics.count_attempt(&summary.target, outcome);
+        let flow = Flow::new(&summary.sender, &summary.target, summary.extras.as_deref());
+        self.ports.stats.count_attempt(
+            &flow,
+            outcome,
+            summary.claim.map(|claim| now.since(claim.claimed_at)),
+        );
+    }
+
     fn log_dead_letters(
         &self,
         service: &ServiceName,
@@ -177,7 +191,7 @@ impl Consumers for ConsumerManager {
         for (summary, _) in
             summaries.iter().zip(&outcomes).filter(|(_, outcome)| **outcome == AckOutcome::Delivered)
         {
-            self.ports.metrics.count_attempt(&summary.target, AttemptOutcome::Delivered);
+            self.count_attempt(summary, AttemptOutcome::Delivered, now);
             self.ports.metrics.delivered(&summary.target, now.since(summary.created_at));
         }
         Ok(outcomes)
@@ -204,7 +218,7 @@ impl Consumers for ConsumerManager {
             return Ok(None);
         }
         if let Some(attempt) = &settlement.attempt {
-            metrics.count_attempt(target, attempt.outcome);
+            self.count_attempt(summary, attempt.outcome, now);
         }
         if let SettleOutcome::Dead(reason) = settlement.outcome {
             self.log_dead_letters(target, reason, 1, settlement.error);

@@ -9,6 +9,7 @@ use hub_core::control::{RestoreHold, State};
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, StoreListener};
+use hub_core::stats::Recorder;
 use hub_storage::sqlite::Command;
 use hub_storage::suite::SequentialIds;
 use tokio::sync::watch;
@@ -42,6 +43,7 @@ impl Harness {
         let registry = watch::Sender::new(State::default());
         let metrics = prometheus::Registry::new();
         let ports = Ports {
+            stats: Recorder::new(embedded.clock.clone()),
             queue: embedded.store.clone(),
             registry: registry.subscribe(),
             max_retries: 12.into(),

@@ -16,6 +16,7 @@ use hub_core::outlier::{Cooldown, CooldownCause, InstanceLoad};
 use hub_core::port::{Claimed, IdSource, Span, SpanKind, Tracer};
 use hub_core::registry::{Instance, Service};
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use hub_core::time::{Moment, Timestamp};
 use hub_outbound::delivery::Delivery;
 use hub_outbound::{
@@ -47,6 +48,7 @@ pub(super) struct AttemptRunner {
     pub(super) node: NodeId,
     pub(super) tracer: Option<Arc<dyn Tracer>>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) stats: Recorder,
     pub(super) max_retries: Reloadable<u8>,
     /// Cancels attempts in progress.
     pub(super) abort: CancellationToken,
@@ -473,6 +475,9 @@ impl AttemptRunner {
         took: Duration,
     ) -> Attempt {
         self.metrics.attempted(&prepared.service.name, outcome, took);
+        if !claimed.message.id.is_test() {
+            self.stats.count_attempt(&claimed.message.flow(), outcome, Some(took));
+        }
         if let Some(span) = prepared.span {
             span.set("hub.outcome", outcome.as_str().into());
         }

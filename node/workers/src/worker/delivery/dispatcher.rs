@@ -71,6 +71,7 @@ impl Worker for Dispatcher {
             ids: self.ports.ids,
             node: self.ports.node,
             tracer: self.ports.tracer,
+            stats: self.ports.stats,
             metrics: Arc::clone(&self.metrics),
             max_retries: self.options.max_retries,
             abort: abort.clone(),

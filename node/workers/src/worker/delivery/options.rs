@@ -7,6 +7,7 @@ use hub_core::control::{Command, Reply};
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, DeliveryQueue, IdSource, Replicator, SharedCache, Tracer};
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use hub_outbound::Outbound;
 
 use super::dispatcher::Dispatcher;
@@ -66,6 +67,8 @@ pub struct Ports {
     pub tracer: Option<Arc<dyn Tracer>>,
     /// Where metrics are registered.
     pub metrics: prometheus::Registry,
+    /// Counts the traffic.
+    pub stats: Recorder,
 }
 
 /// Delivery could not be created.

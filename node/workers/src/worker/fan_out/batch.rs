@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use hub_core::control::State;
-use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
 use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptMode, BACKLOG_FULL_ERROR, Claimed, StoreError, Take};
@@ -85,8 +85,15 @@ impl BatchRunner<'_> {
         let settlements = settlements
             .map(|(publication, one)| publication.settlement(one.claim.clone(), *node, started_at, now));
         let settled = queue.settle_leases(settlements.collect(), self.deadline()).await?;
-        for (publication, _) in publications.iter().zip(settled).filter(|(_, is_settled)| *is_settled) {
+        for ((publication, one), _) in
+            publications.iter().zip(&leased).zip(settled).filter(|(_, is_settled)| *is_settled)
+        {
             self.metrics.published(topic, publication.subscriber_count());
+            self.ports.stats.count_attempt(
+                &one.message.flow(),
+                AttemptOutcome::Delivered,
+                Some(now.since(started_at)),
+            );
         }
         Ok(true)
     }
@@ -126,7 +133,11 @@ impl BatchRunner<'_> {
         }
         let subscribers: Vec<ServiceName> = copies.iter().map(|copy| copy.target.clone()).collect();
         let count = subscribers.len();
-        let results = self.ports.store.accept(copies, AcceptMode::DeadLetterIfFull, self.deadline()).await?;
+        let results = self
+            .ports
+            .stats
+            .accept(&*self.ports.store, copies, AcceptMode::DeadLetterIfFull, self.deadline())
+            .await?;
         let mut backlog_full = 0;
         for (service, result) in subscribers.into_iter().zip(results) {
             let refused =

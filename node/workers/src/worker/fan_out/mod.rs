@@ -19,6 +19,7 @@ use hub_core::control::{Command, Reply};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::{Clock, ConsumerQueue, MessageStore, Replicator};
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::unbounded_channel;
@@ -52,6 +53,8 @@ pub struct Ports {
     pub max_age: Reloadable<Duration>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Counts the traffic.
+    pub stats: Recorder,
 }
 
 impl Ports {

@@ -9,6 +9,7 @@ use hub_core::port::{
     BacklogLimits, CancelOutcome, Committed, Leadership, ProposeError, ReadError, Submitted,
 };
 use hub_core::registry::{DeliveryMode, Service};
+use hub_core::stats::Recorder;
 use hub_core::topic::{Subscription, copies_of};
 use hub_storage::sqlite;
 use tokio::sync::watch;
@@ -81,6 +82,7 @@ impl Harness {
         });
         let metrics = prometheus::Registry::new();
         let ports = Ports {
+            stats: Recorder::new(embedded.clock.clone()),
             node: NodeId(1),
             queue: embedded.store.clone(),
             store: embedded.store.clone(),

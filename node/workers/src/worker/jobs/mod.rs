@@ -21,6 +21,7 @@ use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply, State};
 use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator};
 use hub_core::reloadable::Reloadable;
+use hub_core::stats::Recorder;
 use tokio::sync::watch;
 
 use self::job::JobRunner;
@@ -45,6 +46,8 @@ pub struct Ports {
     pub clock: Arc<dyn Clock>,
     /// Ids of messages that are sent again.
     pub ids: Arc<dyn IdSource>,
+    /// Counts the traffic.
+    pub stats: Recorder,
 }
 
 /// Carries out jobs while this node leads.

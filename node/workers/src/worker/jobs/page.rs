@@ -139,7 +139,7 @@ impl PageRunner<'_> {
                 return Ok(ItemOutcome::Failed);
             }
         };
-        match ports.store.accept(vec![new], AcceptMode::Each, self.deadline).await?.pop() {
+        match ports.stats.accept(&*ports.store, vec![new], AcceptMode::Each, self.deadline).await?.pop() {
             Some(Ok(_)) => Ok(ItemOutcome::Done),
             Some(Err(AcceptRefusal::BacklogFull { .. })) => Err(StoreError::Overloaded),
             Some(Err(AcceptRefusal::KeyReused | AcceptRefusal::BatchRefused | AcceptRefusal::Unstorable)) => {

@@ -17,6 +17,7 @@ use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock as _, Consistency,
     DeadLetterOutcome, KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
+use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -278,6 +279,7 @@ impl Harness {
 
     fn ports(&self, leadership: watch::Receiver<LeaderView>) -> Ports {
         Ports {
+            stats: Recorder::new(self.clock.clone()),
             state: self.control.state.subscribe(),
             leadership,
             control: self.control.clone(),

@@ -27,6 +27,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Message, Status};
 use hub_core::port::{Clock, IdSource, QueueSignal};
 use hub_core::registry::{Instance, Service};
+use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
 use hub_storage::memory::LocalCache;
 use tokio::sync::watch;
@@ -115,6 +116,7 @@ impl Harness {
         let breakers = breaker::tests::handle(registry.subscribe(), clock.clone());
         let handle = options.handle(registry.subscribe(), clock.clone(), breakers.clone());
         let ports = Ports {
+            stats: Recorder::new(clock.clone()),
             queue: queue.clone(),
             control: control.clone(),
             outbound: loopback::client(),

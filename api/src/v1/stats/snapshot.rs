@@ -1,0 +1,167 @@
+//! Collects the reports of all nodes and the backlogs, and computes figures from them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use hub_core::control::State;
+use hub_core::id::ServiceName;
+use hub_core::port::{NodeStatus, PeerQueryError};
+use hub_core::registry::CheckKind;
+use hub_core::stats::{Counts, FlowCounts, NodeReport, Query, Range, Report, Step};
+
+use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
+use crate::hub::Hub;
+use crate::v1::circuit_breaker::EffectiveState;
+use crate::v1::overview::{BacklogsAndWaits, read_backlogs};
+use crate::v1::service::ServiceStatus;
+
+/// How long to wait for a node's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The share of recent attempts that must fail for a flow to be failing.
+const FAILING_RATIO: f64 = 0.05;
+
+pub(super) struct Snapshot {
+    pub(super) state: State,
+    pub(super) report: Report,
+    pub(super) coverage: StatsCoverage,
+    query: Query,
+    by_target: HashMap<ServiceName, FlowCounts>,
+    /// `None` while the store does not answer.
+    backlogs: Option<BacklogsAndWaits>,
+}
+
+impl Snapshot {
+    /// Needs no leader, no other node and no store: what is missing is marked.
+    pub(super) async fn read(hub: &Hub, range: Range, target: Option<ServiceName>) -> Self {
+        let now = hub.clock.now();
+        let query = Query::new(range, target, now);
+        let members = hub.cluster.status().nodes;
+        let reports = join_all(members.iter().map(|node| fetch_report(hub, node, &query)));
+        let (reports, backlogs) = join(reports, read_backlogs(hub)).await;
+        let mut report = Report::empty(range);
+        let mut nodes = Vec::new();
+        for (node, result) in members.iter().zip(reports) {
+            let id = node.id.0;
+            nodes.push(match result {
+                Ok(NodeReport { uptime, free_disk_bytes, traffic }) => {
+                    report.merge(traffic);
+                    NodeCoverage { id, started_at: Some(now.minus(uptime)), free_disk_bytes, error: None }
+                }
+                Err(error) => NodeCoverage {
+                    id,
+                    started_at: None,
+                    free_disk_bytes: None,
+                    error: Some(error.to_string()),
+                },
+            });
+        }
+        let mut by_target = HashMap::<_, FlowCounts>::new();
+        for (flow, counts) in &report.flows {
+            *by_target.entry(flow.target.clone()).or_default() += counts;
+        }
+        let first_start = nodes.iter().filter_map(|node| node.started_at).min().unwrap_or(now);
+        let coverage = StatsCoverage {
+            start: query.start_of(0).max(first_start),
+            end: now,
+            nodes,
+            truncated: report.is_truncated,
+        };
+        Self { state: hub.view.current(), report, coverage, query, by_target, backlogs: backlogs.ok() }
+    }
+
+    /// The figures for counts of the whole period.
+    pub(super) fn traffic(&self, counts: &Counts) -> TrafficStats {
+        TrafficStats::new(counts, self.coverage.end.since(self.coverage.start))
+    }
+
+    /// How much of `count` steps from `first` on was counted.
+    fn covered(&self, first: usize, count: usize) -> Duration {
+        self.query
+            .start_of(first + count)
+            .min(self.coverage.end)
+            .since(self.query.start_of(first).max(self.coverage.start))
+    }
+
+    pub(super) fn series(&self) -> Vec<StatsPoint> {
+        let point = |(index, step): (usize, &Step)| {
+            let covered = self.covered(index, 1);
+            (!covered.is_zero()).then(|| StatsPoint {
+                start: self.query.start_of(index).max(self.coverage.start),
+                seconds: covered.as_secs_f64(),
+                traffic: TrafficStats::new(&step.counts, covered),
+                backlog: step.backlog,
+            })
+        };
+        let mut series: Vec<StatsPoint> = self.report.steps.iter().enumerate().filter_map(point).collect();
+        if let (Some(last), Some((backlogs, _))) = (series.last_mut(), &self.backlogs) {
+            let chosen = backlogs
+                .iter()
+                .filter(|(name, _)| self.query.target.as_ref().is_none_or(|target| target == *name));
+            last.backlog = Some(chosen.map(|(_, backlog)| backlog.depth).sum());
+        }
+        series
+    }
+
+    /// Whether messages to `target` with these counts fail now. An open breaker allows no attempts that could.
+    pub(super) fn is_failing(&self, target: &ServiceName, counts: &FlowCounts) -> bool {
+        let is_down = match self.state.services.get(target) {
+            Some(service) => {
+                ServiceStatus::of(service, &self.state) == ServiceStatus::Critical
+                    || self.state.breakers.get(target).is_some_and(|breaker| breaker.is_tripped())
+            }
+            None => self
+                .backlogs
+                .as_ref()
+                .and_then(|(backlogs, _)| backlogs.get(target))
+                .is_some_and(|backlog| backlog.depth > 0),
+        };
+        is_down || counts.recent.error_ratio() >= Some(FAILING_RATIO)
+    }
+
+    pub(super) fn service(&self, name: &ServiceName) -> ServiceStats {
+        let service = self.state.services.get(name);
+        let counts = self.by_target.get(name).copied().unwrap_or_default();
+        let backlog =
+            self.backlogs.as_ref().map(|(backlogs, _)| backlogs.get(name).copied().unwrap_or_default());
+        let breaker = self
+            .state
+            .breakers
+            .get(name)
+            .map_or(EffectiveState::Closed, |breaker| EffectiveState::of(breaker, self.coverage.end));
+        ServiceStats {
+            name: name.clone(),
+            mode: service.map(|service| service.delivery.mode.as_str()),
+            status: service.map(|service| ServiceStatus::of(service, &self.state)),
+            checked: service.is_some_and(|service| service.health_check.kind != CheckKind::None),
+            paused: service.is_some_and(|service| service.paused),
+            breaker: service.is_some_and(|service| service.is_pushed()).then_some(breaker),
+            failing: self.is_failing(name, &counts),
+            traffic: self.traffic(&counts.total),
+            backlog: backlog.map(|backlog| backlog.depth),
+            oldest_due_seconds: self
+                .backlogs
+                .as_ref()
+                .and_then(|(_, waits)| waits.get(name))
+                .map(Duration::as_secs),
+            dead_letters: backlog.map(|backlog| backlog.dead_letters),
+            sparkline: if counts.total.accepted > 0 { self.sparkline(&counts) } else { Vec::new() },
+        }
+    }
+
+    fn sparkline(&self, counts: &FlowCounts) -> Vec<f64> {
+        let steps = self.query.range.steps_per_point();
+        let points =
+            counts.sparkline.iter().enumerate().map(|(index, accepted)| {
+                (*accepted as f64, self.covered(index * steps, steps).as_secs_f64())
+            });
+        points.filter(|(_, seconds)| *seconds >= 1.0).map(|(accepted, seconds)| accepted / seconds).collect()
+    }
+}
+
+async fn fetch_report(hub: &Hub, node: &NodeStatus, query: &Query) -> Result<NodeReport, PeerQueryError> {
+    if !node.live {
+        return Err(PeerQueryError::Unreachable);
+    }
+    hub.node_stats.report(node.id, query, REPORT_TIMEOUT).await
+}

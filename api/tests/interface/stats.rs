@@ -1,0 +1,81 @@
+//! Statistics add up the nodes, and say what is missing.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hub_core::delivery::AttemptOutcome;
+use hub_core::id::NodeId;
+use hub_core::port::{NodeStats, PeerQueryError};
+use hub_core::stats::{Flow, NodeReport, Query, Recorder};
+use serde_json::{Value, json};
+
+use crate::harness::{Call, Harness};
+
+/// Nodes 1 and 2 have counted the same for 100 seconds. Node 3 does not answer.
+pub struct FakeNodeStats(pub Recorder);
+
+#[async_trait]
+impl NodeStats for FakeNodeStats {
+    async fn report(&self, node: NodeId, query: &Query, _: Duration) -> Result<NodeReport, PeerQueryError> {
+        if node == NodeId(3) {
+            return Err(PeerQueryError::Unreachable);
+        }
+        Ok(NodeReport {
+            uptime: Duration::from_secs(100),
+            free_disk_bytes: Some(1),
+            traffic: self.0.report(query),
+        })
+    }
+}
+
+/// `shop` sends three messages to `stock`, and one to `billing`, which fails.
+async fn with_traffic() -> Harness {
+    let harness = Harness::new();
+    for (target, count) in [("archive", 0), ("billing", 1), ("stock", 3)] {
+        harness.register(target).await;
+        let body =
+            json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1});
+        for _ in 0..count {
+            harness.call(Call::post("/api/v1/messages").admin().json(&body)).await.expect(202);
+        }
+    }
+    let flow = Flow { sender: "shop".parse().unwrap(), target: "billing".parse().unwrap() };
+    harness.stats.count_attempt(&flow, AttemptOutcome::Failed, None);
+    harness
+}
+
+async fn get(harness: &Harness, rest: &str) -> Value {
+    harness.call(Call::get(&format!("/api/v1/stats{rest}")).admin()).await.expect(200).json()
+}
+
+fn column(list: &Value, pointer: &str) -> Value {
+    list.as_array().unwrap().iter().map(|item| item.pointer(pointer).cloned()).collect()
+}
+
+#[tokio::test]
+async fn statistics_add_up_the_nodes_and_name_the_one_that_is_missing() {
+    let harness = with_traffic().await;
+    let stats = get(&harness, "").await;
+    assert_eq!((&stats["traffic"]["accepted"], &stats["traffic"]["rate"]), (&json!(8), &json!(0.08)));
+    assert_eq!(column(&stats["coverage"]["nodes"], "/error"), json!([null, null, "does not answer"]));
+    assert_eq!(column(&stats["flows"], "/target"), json!(["billing", "stock"]));
+    assert_eq!(column(&stats["flows"], "/failing"), json!([true, false]));
+
+    let stock = get(&harness, "?service=stock&range=24h").await;
+    assert_eq!(stock["traffic"]["accepted"], 6);
+    assert_eq!(column(&stock["services"], "/name"), json!(["shop", "stock"]));
+}
+
+#[tokio::test]
+async fn services_are_sorted_across_pages() {
+    let harness = with_traffic().await;
+    let first = get(&harness, "/services?sort=rate&limit=2").await;
+    assert_eq!(column(&first["items"], "/name"), json!(["stock", "billing"]));
+    let rest =
+        get(&harness, &format!("/services?sort=rate&cursor={}", first["next_cursor"].as_str().unwrap()))
+            .await;
+    assert_eq!((column(&rest["items"], "/name"), &rest["next_cursor"]), (json!(["archive"]), &Value::Null));
+    let refused =
+        harness.call(Call::get("/api/v1/stats/services?sort=size&range=2h").admin()).await.expect(400).text();
+    assert!(refused.contains("one of 15m, 1h, 24h") && refused.contains("one of name, rate"), "{refused}");
+}

@@ -1,0 +1,115 @@
+//! What is counted for each pair of a sender and a target.
+
+use std::ops::AddAssign;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::ServiceName;
+use crate::message::Extras;
+
+/// The upper bounds of the histogram of attempts, in milliseconds. The last is the longest lease. Nodes exchange histograms, so
+/// all versions must have the same bounds.
+const DURATION_BOUNDS_MS: [u32; 18] = [
+    1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 300_000, 3_600_000,
+    43_200_000,
+];
+
+/// The messages from one sender to one target.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Flow {
+    /// A service or a topic.
+    pub sender: ServiceName,
+    /// A service or a topic.
+    pub target: ServiceName,
+}
+
+impl Flow {
+    /// The flow of a message. A subscriber's copy comes from its topic.
+    #[must_use]
+    pub fn new(sender: &ServiceName, target: &ServiceName, extras: Option<&Extras>) -> Self {
+        let sender = extras.and_then(|extras| extras.topic.as_ref()).unwrap_or(sender);
+        Self { sender: sender.clone(), target: target.clone() }
+    }
+}
+
+/// Messages and attempts within a period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    /// New messages.
+    pub accepted: u64,
+    /// Attempts that succeeded.
+    pub delivered: u64,
+    /// All other attempts.
+    pub failed: u64,
+    durations: [u32; DURATION_BOUNDS_MS.len()],
+}
+
+impl Counts {
+    pub(super) fn one_message() -> Self {
+        Self { accepted: 1, ..Self::default() }
+    }
+
+    pub(super) fn one_attempt(is_delivered: bool, took: Option<Duration>) -> Self {
+        let mut counts =
+            Self { delivered: is_delivered.into(), failed: (!is_delivered).into(), ..Self::default() };
+        if let Some(took) = took {
+            let bucket =
+                DURATION_BOUNDS_MS.partition_point(|bound| Duration::from_millis((*bound).into()) < took);
+            if let Some(count) = counts.durations.get_mut(bucket.min(DURATION_BOUNDS_MS.len() - 1)) {
+                *count = 1;
+            }
+        }
+        counts
+    }
+
+    /// The share of the attempts that failed; `None` without attempts.
+    #[must_use]
+    pub fn error_ratio(&self) -> Option<f64> {
+        let attempts = self.delivered + self.failed;
+        (attempts > 0).then(|| self.failed as f64 / attempts as f64)
+    }
+
+    /// The 95th percentile of the attempts' durations, interpolated within its bucket; `None` without attempts.
+    #[must_use]
+    pub fn p95_ms(&self) -> Option<f64> {
+        let counts = self.durations.map(f64::from);
+        let mut rank = 0.95 * counts.iter().sum::<f64>();
+        let mut lower = 0.0;
+        for (count, upper) in counts.into_iter().zip(DURATION_BOUNDS_MS.map(f64::from)) {
+            if count > 0.0 && rank <= count {
+                return Some(lower + (upper - lower) * rank / count);
+            }
+            rank -= count;
+            lower = upper;
+        }
+        None
+    }
+}
+
+impl AddAssign<&Self> for Counts {
+    fn add_assign(&mut self, other: &Self) {
+        self.accepted += other.accepted;
+        self.delivered += other.delivered;
+        self.failed += other.failed;
+        for (own, other) in self.durations.iter_mut().zip(other.durations) {
+            *own = own.saturating_add(other);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_percentile_and_the_error_ratio_come_from_all_attempts() {
+        let mut counts = Counts::one_message();
+        assert_eq!((counts.p95_ms(), counts.error_ratio()), (None, None));
+        for millis in 1..=100 {
+            counts += &Counts::one_attempt(millis > 25, Some(Duration::from_millis(millis)));
+        }
+        assert_eq!((counts.p95_ms(), counts.error_ratio()), (Some(95.0), Some(0.25)));
+        assert!(Counts::one_attempt(true, Some(Duration::MAX)).p95_ms() > Some(3_600_000.0));
+    }
+}

@@ -1,0 +1,10 @@
+//! Traffic statistics: who sends how much to whom. Each node counts its own work in memory, and the API adds up their reports.
+
+mod counts;
+mod history;
+mod recorder;
+mod report;
+
+pub use counts::{Counts, Flow};
+pub use recorder::Recorder;
+pub use report::{FlowCounts, NodeReport, Query, Range, Report, Step};

@@ -1,0 +1,85 @@
+//! Takes the counts of all parts of a node.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::history::History;
+use super::{Counts, Flow, Query, Report};
+use crate::delivery::AttemptOutcome;
+use crate::id::ServiceName;
+use crate::message::NewMessage;
+use crate::port::{AcceptMode, AcceptRefusal, Accepted, Backlog, Clock, MessageStore, StoreError};
+
+/// The statistics of this node. Clones share them.
+#[derive(Clone)]
+pub struct Recorder {
+    clock: Arc<dyn Clock>,
+    started: Instant,
+    history: Arc<Mutex<History>>,
+}
+
+impl Recorder {
+    /// Begins to count.
+    #[must_use]
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { started: clock.instant(), clock, history: Arc::default() }
+    }
+
+    /// Calls [`MessageStore::accept`], and counts the messages that are new.
+    ///
+    /// # Errors
+    /// Those of the store.
+    pub async fn accept(
+        &self,
+        store: &dyn MessageStore,
+        messages: Vec<NewMessage>,
+        mode: AcceptMode,
+        deadline: Instant,
+    ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
+        let flows: Vec<Flow> = messages
+            .iter()
+            .map(|message| Flow::new(&message.sender, &message.target, message.extras.as_deref()))
+            .collect();
+        let results = store.accept(messages, mode, deadline).await?;
+        let now = self.clock.now();
+        let mut history = self.history.lock();
+        for (flow, result) in flows.iter().zip(&results) {
+            if result.as_ref().is_ok_and(|accepted| !accepted.replayed && !accepted.id.is_test()) {
+                history.count(flow, &Counts::one_message(), now);
+            }
+        }
+        Ok(results)
+    }
+
+    /// Counts an attempt that has ended.
+    pub fn count_attempt(&self, flow: &Flow, outcome: AttemptOutcome, took: Option<Duration>) {
+        let counts = Counts::one_attempt(outcome == AttemptOutcome::Delivered, took);
+        let now = self.clock.now();
+        self.history.lock().count(flow, &counts, now);
+    }
+
+    /// Takes a sample of all backlogs.
+    pub fn sample_backlogs(&self, backlogs: &[(ServiceName, Backlog)]) {
+        let depths = backlogs
+            .iter()
+            .map(|(target, backlog)| (target, backlog.depth))
+            .filter(|(_, depth)| *depth > 0)
+            .collect();
+        self.history.lock().sample_backlogs(depths, self.clock.now());
+    }
+
+    /// How long it has been counting.
+    #[must_use]
+    pub fn uptime(&self) -> Duration {
+        self.clock.instant().saturating_duration_since(self.started)
+    }
+
+    /// What it has counted.
+    #[must_use]
+    pub fn report(&self, query: &Query) -> Report {
+        let history = self.history.lock().clone();
+        history.report(query, self.clock.now())
+    }
+}

@@ -1,0 +1,179 @@
+//! What a node reports about a period, and how reports are added up.
+
+use std::collections::HashMap;
+use std::ops::AddAssign;
+use std::time::Duration;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Counts, Flow};
+use crate::id::ServiceName;
+use crate::time::Timestamp;
+
+/// Most values of a sparkline.
+const MAX_SPARKLINE_POINTS: usize = 16;
+
+/// A period that ends with the current step.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Range {
+    /// 15 minutes.
+    #[default]
+    QuarterHour,
+    /// An hour.
+    Hour,
+    /// 24 hours.
+    Day,
+}
+
+impl Range {
+    /// All ranges.
+    pub const ALL: [Self; 3] = [Self::QuarterHour, Self::Hour, Self::Day];
+
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::QuarterHour => "15m",
+            Self::Hour => "1h",
+            Self::Day => "24h",
+        }
+    }
+
+    /// The length of one step.
+    #[must_use]
+    pub const fn step(self) -> Duration {
+        match self {
+            Self::QuarterHour | Self::Hour => Duration::from_secs(60),
+            Self::Day => Duration::from_secs(1_800),
+        }
+    }
+
+    /// The number of steps.
+    #[must_use]
+    pub const fn steps(self) -> usize {
+        match self {
+            Self::QuarterHour => 15,
+            Self::Hour => 60,
+            Self::Day => 48,
+        }
+    }
+
+    /// How many steps make one value of a sparkline.
+    #[must_use]
+    pub const fn steps_per_point(self) -> usize {
+        self.steps().div_ceil(MAX_SPARKLINE_POINTS)
+    }
+
+    /// The number of the step at this time, counted from the epoch.
+    pub(super) fn step_at(self, time: Timestamp) -> u64 {
+        time.since(Timestamp::EPOCH).as_secs() / self.step().as_secs()
+    }
+}
+
+/// A request for a report.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// The period.
+    pub range: Range,
+    /// The number of its first step, so that all nodes report the same steps.
+    pub(super) first_step: u64,
+    /// The target that the steps are about; all if `None`.
+    pub target: Option<ServiceName>,
+}
+
+impl Query {
+    /// A query for the period that ends `now`.
+    #[must_use]
+    pub fn new(range: Range, target: Option<ServiceName>, now: Timestamp) -> Self {
+        Self { range, first_step: (range.step_at(now) + 1).saturating_sub(range.steps() as u64), target }
+    }
+
+    /// When the step with this index begins.
+    #[must_use]
+    pub fn start_of(&self, index: usize) -> Timestamp {
+        Timestamp::EPOCH
+            .plus(Duration::from_secs((self.first_step + index as u64) * self.range.step().as_secs()))
+    }
+}
+
+/// One step of a period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// Its messages and attempts.
+    pub counts: Counts,
+    /// The largest backlog that was sampled.
+    pub backlog: Option<u64>,
+}
+
+/// The counts of one flow, or of several together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlowCounts {
+    /// Those of the whole period.
+    pub total: Counts,
+    /// Those of this minute and the last.
+    pub recent: Counts,
+    /// New messages over time; see [`Range::steps_per_point`].
+    pub sparkline: [u64; MAX_SPARKLINE_POINTS],
+}
+
+impl AddAssign<&Self> for FlowCounts {
+    fn add_assign(&mut self, other: &Self) {
+        self.total += &other.total;
+        self.recent += &other.recent;
+        self.sparkline.iter_mut().zip(other.sparkline).for_each(|(own, other)| *own += other);
+    }
+}
+
+/// The traffic of a period.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The oldest first.
+    pub steps: Vec<Step>,
+    /// All flows, whatever the target of the query.
+    #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
+    pub flows: HashMap<Flow, FlowCounts>,
+    /// Whether there were more flows than a node keeps. The steps of all targets still count them.
+    pub is_truncated: bool,
+}
+
+/// The keys of a JSON object can only be strings.
+fn to_pairs<S: Serializer>(flows: &HashMap<Flow, FlowCounts>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(flows)
+}
+
+fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HashMap<Flow, FlowCounts>, D::Error> {
+    Vec::<(Flow, FlowCounts)>::deserialize(deserializer).map(HashMap::from_iter)
+}
+
+impl Report {
+    /// A period without traffic.
+    #[must_use]
+    pub fn empty(range: Range) -> Self {
+        Self { steps: vec![Step::default(); range.steps()], ..Self::default() }
+    }
+
+    /// Adds another node's report for the same query.
+    pub fn merge(&mut self, other: Self) {
+        for (own, other) in self.steps.iter_mut().zip(other.steps) {
+            own.counts += &other.counts;
+            // Each node samples the backlog of the whole cluster.
+            own.backlog = own.backlog.max(other.backlog);
+        }
+        for (flow, counts) in other.flows {
+            *self.flows.entry(flow).or_default() += &counts;
+        }
+        self.is_truncated |= other.is_truncated;
+    }
+}
+
+/// A node's response to a query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// How long it has been counting.
+    pub uptime: Duration,
+    /// The free space for its data folder, if the file system reports it.
+    pub free_disk_bytes: Option<u64>,
+    /// What it has counted.
+    pub traffic: Report,
+}
