@@ -75,10 +75,11 @@ impl Contexts {
 
     fn read(path: &Path) -> Result<Self, Failure> {
         let wrong = |error: &dyn std::fmt::Display| Failure::Usage(format!("{}: {error}", path.display()));
-        let text = match fs::read_to_string(path) {
+        let bytes = match fs::read(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
-            text => text.map_err(|error| wrong(&error))?,
+            bytes => bytes.map_err(|error| wrong(&error))?,
         };
+        let text = parse::text(&bytes).map_err(|error| wrong(&error))?;
         let contexts: Self = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         let holds_tokens =
             contexts.contexts.values().any(|one| matches!(one.token, Some(TokenSource::Stored(_))));

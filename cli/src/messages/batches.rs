@@ -2,22 +2,32 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::error::code;
 use indicatif::{ProgressBar, ProgressStyle};
-use message_hub_client::{Call, Client, Error, Problem, source};
+use message_hub_client::{Call, Client, Error, Problem, push_query, source};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
 
-use super::file::MessageReader;
-use super::prepare::MessagePreparer;
+use super::feed::{self, FeedItem};
+use super::prepare::{MessagePreparer, PreparedMessage};
 use crate::{Exit, Failure, Output, arg_parsers, output};
 
 /// Maximum number of messages in a request: the default limit of the hub.
 const MAX_BATCH_SIZE: usize = 1_000;
 /// The size at which a request is full.
 const MAX_BATCH_BYTES: usize = 4 << 20;
+/// How long a message waits for others to fill its request.
+const LINGER: Duration = Duration::from_millis(200);
+/// How long to go on after a signal, to send what was already read.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// If version 0.2 has sent none of this many messages at the start of a file, it has not sent the file.
+const LEGACY_PROBES: usize = 1_000;
 /// How long to keep trying while the hub accepts no message.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The backoff before another try if the hub does not name one.
@@ -27,7 +37,20 @@ const MAX_LISTED_REJECTIONS: usize = 1_000;
 
 struct Item {
     line: u64,
-    text: String,
+    message: PreparedMessage,
+    /// Whether it is known that version 0.2 has not sent it.
+    is_probed: bool,
+}
+
+/// What is known about the keys that version 0.2 derived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LegacyKeys {
+    /// None was found among this many messages.
+    NotFound(usize),
+    /// Some were used, so each message is probed.
+    Found,
+    /// The node has version 0.2 and cannot be probed, so messages are sent with these keys.
+    InUse,
 }
 
 #[derive(Deserialize)]
@@ -49,6 +72,13 @@ struct BatchSender {
     client: Client,
     output: Output,
     path: String,
+    feed: mpsc::Receiver<Result<FeedItem, Failure>>,
+    is_stopped: Arc<AtomicBool>,
+    /// Why the input has ended early.
+    read_failure: Option<Failure>,
+    legacy_keys: LegacyKeys,
+    /// The line of the last message that was read.
+    last_line: u64,
     queue: VecDeque<Item>,
     /// The most messages that the hub takes in a request, as far as is known.
     max_batch_size: usize,
@@ -65,9 +95,9 @@ pub(super) async fn run(
     output: Output,
     path: String,
     file: &str,
-    mut preparer: MessagePreparer,
+    preparer: MessagePreparer,
 ) -> Result<(), Failure> {
-    let (input, bar): (Box<dyn std::io::Read>, _) = if file == "-" {
+    let (input, bar): (Box<dyn std::io::Read + Send>, _) = if file == "-" {
         (Box::new(std::io::stdin()), progress_bar(None)?)
     } else {
         let path = arg_parsers::expand_path(Path::new(file))?;
@@ -80,12 +110,19 @@ pub(super) async fn run(
         let bar = progress_bar(metadata.is_file().then_some(metadata.len()))?;
         (Box::new(bar.wrap_read(file)), bar)
     };
-    let mut reader = MessageReader::open(input)?;
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::failed)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::failed)?;
     let mut sender = BatchSender {
         // What was refused is sent again from the queue, and the bar says why. Each message has a key of its own.
         client: client.one_round(),
         output,
         path,
+        feed: feed::spawn(input, preparer, Arc::clone(&is_stopped)),
+        is_stopped: Arc::clone(&is_stopped),
+        read_failure: None,
+        legacy_keys: LegacyKeys::NotFound(0),
+        last_line: 0,
         queue: VecDeque::new(),
         max_batch_size: MAX_BATCH_SIZE,
         batch_size: MAX_BATCH_SIZE,
@@ -93,8 +130,22 @@ pub(super) async fn run(
         bar,
         last_progress: source::instant(),
     };
-    let done = sender.send_all(&mut reader, &mut preparer).await;
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        is_stopped.store(true, Ordering::Relaxed);
+        tokio::time::sleep(STOP_TIMEOUT).await;
+    };
+    let done = tokio::select! {
+        done = sender.send_all() => done,
+        () = stop => Err(Failure::failed(anyhow::anyhow!("interrupted before the hub had taken all that was read"))),
+    };
     sender.bar.finish_and_clear();
+    if sender.last_line == 0 && done.is_err() {
+        return done;
+    }
     if done.is_err() {
         output::note("not all was sent. Run the same command again: it sends only what is missing");
     }
@@ -121,15 +172,17 @@ fn progress_bar(bytes: Option<u64>) -> Result<ProgressBar, Failure> {
 }
 
 impl BatchSender {
-    async fn send_all(
-        &mut self,
-        reader: &mut MessageReader,
-        preparer: &mut MessagePreparer,
-    ) -> Result<(), Failure> {
+    async fn send_all(&mut self) -> Result<(), Failure> {
         loop {
-            self.fill_queue(reader, preparer)?;
+            self.fill_queue().await?;
             if self.queue.is_empty() {
-                return Ok(());
+                if self.is_stopped.load(Ordering::Relaxed) {
+                    return Err(Failure::failed(anyhow::anyhow!(
+                        "interrupted after the message in line {}",
+                        self.last_line
+                    )));
+                }
+                return self.read_failure.take().map_or(Ok(()), Err);
             }
             let Some((wait, why)) = self.send_batch().await? else { continue };
             if source::instant().saturating_duration_since(self.last_progress) > STALL_TIMEOUT {
@@ -141,39 +194,86 @@ impl BatchSender {
         }
     }
 
-    /// Reads until there is enough for a request.
-    fn fill_queue(
-        &mut self,
-        reader: &mut MessageReader,
-        preparer: &mut MessagePreparer,
-    ) -> Result<(), Failure> {
-        let mut size: usize = self.queue.iter().map(|item| item.text.len()).sum();
+    /// Reads until there is enough for a request, or the input pauses or ends.
+    async fn fill_queue(&mut self) -> Result<(), Failure> {
+        let mut size: usize = self.queue.iter().map(|item| item.message.text.len()).sum();
+        let mut deadline = source::instant() + LINGER;
         while self.queue.len() < self.batch_size && size < MAX_BATCH_BYTES {
-            let Some(entry) = reader.next().map_err(Failure::failed)? else { break };
-            match entry.text.and_then(|text| preparer.prepare(&text)) {
-                Ok(text) => {
-                    size += text.len();
-                    self.queue.push_back(Item { line: entry.line, text });
+            if self.queue.is_empty() {
+                // Waiting for input is no stall.
+                self.last_progress = source::instant();
+                deadline = self.last_progress + LINGER;
+            }
+            match tokio::time::timeout_at(deadline.into(), self.feed.recv()).await {
+                Ok(Some(Ok((line, message)))) => {
+                    self.last_line = line;
+                    match message {
+                        Ok(message) => {
+                            size += message.text.len();
+                            self.queue.push_back(Item { line, is_probed: message.keys.is_none(), message });
+                        }
+                        Err(cause) => self.record_rejected(line, &cause, json!({ "detail": cause }))?,
+                    }
                 }
-                Err(cause) => self.record_rejected(entry.line, &cause, json!({ "detail": cause }))?,
+                Ok(Some(Err(failure))) => self.read_failure = Some(failure),
+                Err(_) if self.queue.is_empty() && !self.is_stopped.load(Ordering::Relaxed) => {}
+                Ok(None) | Err(_) => break,
             }
         }
         Ok(())
     }
 
+    /// Whether to ask with a dry run if version 0.2 has sent this message.
+    fn needs_probe(&self, item: &Item) -> bool {
+        !item.is_probed
+            && matches!(self.legacy_keys, LegacyKeys::Found | LegacyKeys::NotFound(..LEGACY_PROBES))
+    }
+
+    fn call(&self, batch: &[Item], is_probe: bool) -> Call {
+        let mut path = self.path.clone();
+        let to_json = if is_probe {
+            push_query(&mut path, "dry_run", "true");
+            PreparedMessage::to_legacy_probe
+        } else if self.legacy_keys == LegacyKeys::InUse {
+            PreparedMessage::to_legacy_json
+        } else {
+            PreparedMessage::to_json
+        };
+        let texts: Vec<String> = batch.iter().map(|item| to_json(&item.message)).collect();
+        Call::post(path).json(format!("{{\"messages\":[{}]}}", texts.join(",")))
+    }
+
+    fn mark_probed(&mut self, item: &mut Item) {
+        item.is_probed = true;
+        if let LegacyKeys::NotFound(count) = &mut self.legacy_keys {
+            *count += 1;
+        }
+    }
+
     /// Sends one request. If messages have to be sent again, returns how long to wait before that, and why.
     async fn send_batch(&mut self) -> Result<Option<(Duration, Failure)>, Failure> {
+        let is_probe = self.queue.front().is_some_and(|item| self.needs_probe(item));
         let mut size = 0;
         let fitting = self.queue.iter().take(self.batch_size).take_while(|item| {
             let fits = size < MAX_BATCH_BYTES;
-            size += item.text.len();
-            fits
+            size += item.message.text.len();
+            fits && (is_probe || !self.needs_probe(item))
         });
         let count = fitting.count();
-        let batch: Vec<Item> = self.queue.drain(..count).collect();
-        let texts: Vec<&str> = batch.iter().map(|item| item.text.as_str()).collect();
-        let body = format!("{{\"messages\":[{}]}}", texts.join(","));
-        match self.client.send(Call::post(self.path.clone()).json(body)).await {
+        let mut batch: Vec<Item> = self.queue.drain(..count).collect();
+        match self.client.send(self.call(&batch, is_probe)).await {
+            Ok(_) if is_probe => {
+                batch.iter_mut().for_each(|item| self.mark_probed(item));
+                self.requeue(batch);
+                Ok(None)
+            }
+            Err(Error::Refused(problem))
+                if is_probe && problem.status == 400 && problem.to_string().contains("`dry_run`") =>
+            {
+                self.legacy_keys = LegacyKeys::InUse;
+                self.requeue(batch);
+                Ok(None)
+            }
             Ok(response) => {
                 let BatchResponse { results } = response.json()?;
                 if results.len() != batch.len() {
@@ -182,13 +282,16 @@ impl BatchSender {
                     )));
                 }
                 self.batch_size = self.batch_size.saturating_mul(2).min(self.max_batch_size);
-                self.handle_results(batch, results)
+                self.handle_results(batch, results, is_probe)
             }
-            // A batch with an ordering key is stored whole or not at all.
+            // A batch with an ordering key is stored whole or not at all, and a dry run responds alike.
             Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, batch.len()) => {
-                // The backlog may never have room for all of it.
-                self.batch_size = (batch.len() / 2).max(1);
-                self.handle_results(batch, results)
+                let retry = self.handle_results(batch, results, is_probe)?;
+                if retry.is_some() {
+                    // The backlog may never have room for all of it.
+                    self.batch_size = (count / 2).max(1);
+                }
+                Ok(retry)
             }
             Err(Error::Refused(problem)) if batch.len() > 1 && may_accept_smaller(&problem) => {
                 self.batch_size = batch.len() / 2;
@@ -226,17 +329,27 @@ impl BatchSender {
         &mut self,
         batch: Vec<Item>,
         results: Vec<Value>,
+        is_probe: bool,
     ) -> Result<Option<(Duration, Failure)>, Failure> {
         let mut again = Vec::new();
         let mut retry = None;
-        for (item, result) in batch.into_iter().zip(results) {
+        for (mut item, result) in batch.into_iter().zip(results) {
             if result.get("id").is_some() {
                 self.record_accepted(item.line, result)?;
                 continue;
             }
             let problem: Problem =
                 serde_json::from_value(result.clone()).map_err(|source| Error::Answer { source })?;
-            if is_batch_refusal(&problem) {
+            if item.message.keys.is_some() && problem.code == code::KEY_REUSED.to_string() {
+                // A derived key stands for one message, so that was sent in another notation.
+                if is_probe {
+                    self.legacy_keys = LegacyKeys::Found;
+                }
+                self.record_accepted(item.line, json!({ "replayed": true }))?;
+            } else if is_batch_refusal(&problem) {
+                if is_probe {
+                    self.mark_probed(&mut item);
+                }
                 again.push(item);
             } else if is_transient(&problem) {
                 retry = Some((backoff_for(&problem), Error::Refused(Box::new(problem)).into()));

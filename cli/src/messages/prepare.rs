@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use aws_lc_rs::digest::{SHA256, digest};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::csv_reader;
+use super::file::field_for_alias;
+use super::keys::{DerivedKeys, KeyDeriver};
 
 /// Fields that exclude each other: the one in the message wins over a default for the other.
 const EXCLUSIVE_FIELDS: &[(&str, &str)] = &[
@@ -20,26 +20,48 @@ const EXCLUSIVE_FIELDS: &[(&str, &str)] = &[
     ("topic", "target_service"),
 ];
 
-/// Rows and columns of the counters.
-const SKETCH_ROWS: usize = 4;
-const SKETCH_COLUMNS: usize = 1 << 20;
+/// A message with the command line's defaults.
+#[derive(Debug)]
+pub(super) struct PreparedMessage {
+    pub(super) text: String,
+    /// `None` if the message brings its own key.
+    pub(super) keys: Option<DerivedKeys>,
+}
+
+impl PreparedMessage {
+    /// The message with its key.
+    pub(super) fn to_json(&self) -> String {
+        self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.current))
+    }
+
+    /// The message as version 0.2 sends it.
+    pub(super) fn to_legacy_json(&self) -> String {
+        self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.legacy))
+    }
+
+    /// The same with one more space, so that a dry run reports the key as reused if version 0.2 has sent the message.
+    pub(super) fn to_legacy_probe(&self) -> String {
+        self.with_key(|keys| format!(r#""idempotency_key": "{}""#, keys.legacy))
+    }
+
+    fn with_key(&self, field: impl FnOnce(&DerivedKeys) -> String) -> String {
+        prepend_fields(&self.keys.as_ref().map(field).unwrap_or_default(), &self.text)
+    }
+}
 
 /// Completes the messages of one file.
 pub(super) struct MessagePreparer {
     defaults: BTreeMap<String, Box<RawValue>>,
-    salt: String,
-    seen: CountMinSketch,
+    keys: KeyDeriver,
 }
 
 impl MessagePreparer {
     /// A new `salt` gives the same messages new keys.
     pub(super) fn new(defaults: BTreeMap<String, Box<RawValue>>, salt: Option<&str>) -> Self {
-        Self { defaults, salt: salt.unwrap_or_default().to_owned(), seen: CountMinSketch::new() }
+        Self { defaults, keys: KeyDeriver::new(salt.unwrap_or_default()) }
     }
 
-    /// The message as the hub accepts it. Its key depends on its content and on the number of equal messages before it, not on
-    /// its line. So you can repair or remove other lines and send the file again.
-    pub(super) fn prepare(&mut self, text: &str) -> Result<String, String> {
+    pub(super) fn prepare(&mut self, text: &str) -> Result<PreparedMessage, String> {
         let mut fields: Fields<'_> = serde_json::from_str(text).map_err(|error| {
             if error.is_eof() {
                 "is not JSON: it ends too early. Write each message on one line, or all in one array".into()
@@ -49,20 +71,15 @@ impl MessagePreparer {
                 "must be a JSON object".into()
             }
         })?;
-        let renamed = fields.expand_aliases();
+        let normalized = fields.normalize();
         let has = |name: &str| fields.0.iter().any(|(field, _)| field == name);
         let missing = self.defaults.iter().filter(|(name, _)| {
             !has(name) && !EXCLUSIVE_FIELDS.iter().any(|(one, other)| one == name && has(other))
         });
         let missing: Vec<String> = missing.map(|(name, value)| format!("\"{name}\":{value}")).collect();
-        let message = prepend_fields(&missing.join(","), renamed.as_deref().unwrap_or(text).trim());
-        if has("idempotency_key") {
-            return Ok(message);
-        }
-        let hash = digest(&SHA256, format!("{}\n{message}", self.salt).as_bytes());
-        let before = self.seen.increment(hash.as_ref());
-        let hash: String = hash.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        Ok(prepend_fields(&format!("\"idempotency_key\":\"{hash}-{before}\""), &message))
+        let message = prepend_fields(&missing.join(","), normalized.as_deref().unwrap_or(text).trim());
+        let keys = (!has("idempotency_key")).then(|| self.keys.derive(&message));
+        Ok(PreparedMessage { text: message, keys })
     }
 }
 
@@ -70,17 +87,20 @@ impl MessagePreparer {
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
 impl Fields<'_> {
-    /// Replaces short names such as `target`. Returns the new message, or `None` if it has no short names.
-    fn expand_aliases(&mut self) -> Option<String> {
-        let mut is_renamed = false;
+    /// Replaces short names such as `target`, and drops a key that is null, as exports write a missing one. Returns the new
+    /// message, or `None` if nothing has changed.
+    fn normalize(&mut self) -> Option<String> {
+        let count = self.0.len();
+        self.0.retain(|(name, value)| name != "idempotency_key" || value.get() != "null");
+        let mut is_changed = self.0.len() < count;
         for (name, _) in &mut self.0 {
-            if let Some(field) = csv_reader::field_for_alias(name) {
+            if let Some(field) = field_for_alias(name) {
                 field.clone_into(name);
-                is_renamed = true;
+                is_changed = true;
             }
         }
         let write = |(name, value): &(String, &RawValue)| format!("{}:{value}", Value::from(name.as_str()));
-        is_renamed.then(|| format!("{{{}}}", self.0.iter().map(write).collect::<Vec<_>>().join(",")))
+        is_changed.then(|| format!("{{{}}}", self.0.iter().map(write).collect::<Vec<_>>().join(",")))
     }
 }
 
@@ -115,29 +135,6 @@ fn prepend_fields(fields: &str, object: &str) -> String {
     format!("{{{fields}{comma}{own}")
 }
 
-/// Counts equal messages in a fixed amount of memory. A count may be too high, but it is the same whenever the same file is
-/// read, and it rises with every equal message.
-struct CountMinSketch(Vec<u32>);
-
-impl CountMinSketch {
-    fn new() -> Self {
-        Self(vec![0; SKETCH_ROWS * SKETCH_COLUMNS])
-    }
-
-    /// How many there were before this one.
-    fn increment(&mut self, hash: &[u8]) -> u32 {
-        let mut least = u32::MAX;
-        for (row, bytes) in hash.chunks_exact(8).take(SKETCH_ROWS).enumerate() {
-            let number = bytes.iter().fold(0_usize, |number, byte| (number << 8) | usize::from(*byte));
-            if let Some(cell) = self.0.get_mut(row * SKETCH_COLUMNS + number % SKETCH_COLUMNS) {
-                least = least.min(*cell);
-                *cell = cell.saturating_add(1);
-            }
-        }
-        least
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -146,27 +143,22 @@ mod tests {
         MessagePreparer::new(serde_json::from_str(defaults).unwrap(), salt)
     }
 
-    /// The message without its key, and the key.
-    fn split(message: &str) -> (String, String) {
-        let (key, rest) = message.strip_prefix("{\"idempotency_key\":\"").unwrap().split_once('"').unwrap();
-        (rest.trim_start_matches(',').to_owned(), key.to_owned())
-    }
-
     #[test]
     fn a_message_keeps_what_it_says_and_gets_the_rest() {
         let mut preparer = drafts(r#"{"delay_seconds":5,"priority":1,"target_service":"a"}"#, None);
-        let mut rest = |text: &str| split(&preparer.prepare(text).unwrap()).0;
+        let mut rest = |text: &str| preparer.prepare(text).unwrap().text;
         assert_eq!(
             rest(r#"{ "content":{"a":1.0,"b":",}"}}"#),
-            r#""delay_seconds":5,"priority":1,"target_service":"a","content":{"a":1.0,"b":",}"}}"#
+            r#"{"delay_seconds":5,"priority":1,"target_service":"a","content":{"a":1.0,"b":",}"}}"#
         );
         assert_eq!(
             rest(r#"{"deliver_at":"x","priority":2}"#),
-            r#""target_service":"a","deliver_at":"x","priority":2}"#
+            r#"{"target_service":"a","deliver_at":"x","priority":2}"#
         );
-        assert_eq!(rest("{}"), r#""delay_seconds":5,"priority":1,"target_service":"a"}"#);
+        assert_eq!(rest("{}"), r#"{"delay_seconds":5,"priority":1,"target_service":"a"}"#);
         let own = r#"{"delay_seconds":5,"priority":1,"target_service":"a","idempotency_key":"k"}"#;
-        assert_eq!(preparer.prepare(own).unwrap(), own);
+        assert_eq!(preparer.prepare(own).unwrap().to_json(), own);
+        assert!(preparer.prepare(r#"{"idempotency_key":null}"#).unwrap().keys.is_some());
     }
 
     #[test]
@@ -174,26 +166,15 @@ mod tests {
         let mut preparer = drafts(r#"{"priority":1,"target_service":"a"}"#, None);
         let short = preparer.prepare(r#"{"target":"b", "type":"x", "content":{"type":1.0}}"#).unwrap();
         assert_eq!(
-            split(&short).0,
-            r#""priority":1,"target_service":"b","message_type":"x","content":{"type":1.0}}"#
+            short.text,
+            r#"{"priority":1,"target_service":"b","message_type":"x","content":{"type":1.0}}"#
         );
-        let twice = preparer.prepare(r#"{"target":"b","target_service":"c"}"#).unwrap();
+        let twice = preparer.prepare(r#"{"target":"b","target_service":"c"}"#).unwrap().text;
         assert!(twice.ends_with(r#""target_service":"b","target_service":"c"}"#), "{twice}");
     }
 
     #[test]
-    fn keys_outlast_a_repair_of_other_lines_and_tell_equal_messages_apart() {
-        let keys = |lines: &[&str], salt| {
-            let mut preparer = drafts("{}", salt);
-            lines.iter().map(|line| split(&preparer.prepare(line).unwrap()).1).collect::<Vec<_>>()
-        };
-        let all = keys(&[r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":1}"#], None);
-        assert_ne!(all[0], all[2]);
-        assert_eq!(keys(&[r#"{"a":1}"#, r#"{"a":1}"#], None), [all[0].clone(), all[2].clone()]);
-        assert_ne!(keys(&[r#"{"a":1}"#], Some("again"))[0], all[0]);
-    }
 
-    #[test]
     fn what_is_no_message_is_refused() {
         let mut preparer = drafts("{}", None);
         assert!(preparer.prepare("[1]").unwrap_err().contains("object"));
