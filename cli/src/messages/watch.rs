@@ -1,12 +1,13 @@
 //! `messages watch`: shows changes of messages as they happen. The API has no call that waits for them, so this command polls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use hub_core::backoff::Backoff;
 use hub_core::id::MessageId;
 use hub_core::time::Timestamp;
-use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, push_query};
+use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, push_query, source};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -17,13 +18,19 @@ use crate::{Exit, Failure, Output, output, time_args};
 /// The shortest and the longest interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(4);
-/// Messages in a page, and the most pages in one poll.
-const PAGE_SIZE: &str = "50";
-const MAX_PAGES: usize = 20;
-/// Maximum number of messages that are looked up by id at a time.
-const MAX_LOOKUPS: usize = 20;
+/// The pause after a poll is at least this many times as long as the poll, so that a watch takes little of a node.
+const IDLE_FACTOR: u32 = 4;
+/// Messages in the first page of a list and in each further one, and the most pages in one poll.
+const FIRST_PAGE_SIZE: usize = 50;
+const PAGE_SIZE: &str = "500";
+const MAX_PAGES: usize = 5;
+/// How many messages are looked up by id in one poll, and at a time.
+const MAX_LOOKUPS: usize = 1_000;
+const CONCURRENT_LOOKUPS: usize = 8;
 /// The most messages that are remembered.
-const MAX_TRACKED: usize = 10_000;
+const MAX_TRACKED: usize = 20_000;
+/// Lists are sorted by age, so only these show an old message that is about to change.
+const OPEN_STATUSES: [&str; 4] = ["held", "pending", "delivering", "retrying"];
 
 /// Follow a message until its end, or show messages as they come and change.
 #[derive(Debug, clap::Args)]
@@ -54,42 +61,103 @@ struct WatchedState {
     status: MessageStatus,
     retry_count: u32,
     is_open: bool,
+    processed_at: Option<Timestamp>,
 }
 
 impl From<&MessageView<'_>> for WatchedState {
     fn from(message: &MessageView<'_>) -> Self {
-        Self { status: message.status.clone(), retry_count: message.retry_count, is_open: message.is_open() }
+        Self {
+            status: message.status.clone(),
+            retry_count: message.retry_count,
+            is_open: message.is_open(),
+            processed_at: message.processed_at,
+        }
     }
 }
 
-/// The messages that were already shown.
+/// The messages of one poll, the oldest first.
+type Polled = BTreeMap<MessageId, (Box<RawValue>, MessageView<'static>)>;
+
+/// The last known state of messages.
 #[derive(Default)]
 struct ChangeTracker {
     /// Whether the first poll is over.
     started: bool,
-    /// Messages older than this one are not shown, unless they were shown before.
-    oldest: Option<MessageId>,
     states: BTreeMap<MessageId, WatchedState>,
+    /// The messages that were printed. Their changes are shown even if they leave the filter.
+    shown: BTreeSet<MessageId>,
+    /// The newest message in the filter's list.
+    newest: Option<MessageId>,
+    /// An unknown message up to this id that had ended by this time was there before.
+    horizon: (Option<MessageId>, Option<Timestamp>),
+    /// The message that was looked up last.
+    last_lookup: Option<MessageId>,
+    has_warned: bool,
 }
 
 impl ChangeTracker {
-    /// Whether this state has not been shown yet.
+    /// Whether this state is a change.
     fn update(&mut self, id: MessageId, state: WatchedState) -> bool {
-        if self.oldest.is_some_and(|oldest| id < oldest) && !self.states.contains_key(&id) {
-            return false;
+        let was_there = !state.is_open && Some(id) <= self.horizon.0 && state.processed_at <= self.horizon.1;
+        if !self.started {
+            self.extend_horizon(id, &state);
         }
-        let changed = self.states.insert(id, state.clone()) != Some(state);
-        while self.states.len() > MAX_TRACKED {
-            self.states.pop_first();
-            self.oldest = self.states.keys().next().copied();
-        }
-        changed
+        self.states.insert(id, state.clone()).map_or(!was_there, |before| before != state)
     }
 
-    /// Open messages that are not among `seen`.
-    fn missing(&self, seen: &[MessageId]) -> Vec<MessageId> {
-        let open = self.states.iter().filter(|(id, state)| state.is_open && !seen.contains(id));
-        open.map(|(id, _)| *id).take(MAX_LOOKUPS).collect()
+    fn extend_horizon(&mut self, id: MessageId, state: &WatchedState) {
+        self.horizon = (self.horizon.0.max(Some(id)), self.horizon.1.max(state.processed_at));
+    }
+
+    /// Forgets the oldest messages beyond the limit, first those that have ended.
+    fn prune(&mut self) {
+        let mut ids: Vec<_> = self.states.iter().map(|(id, state)| (state.is_open, *id)).collect();
+        ids.sort_unstable();
+        ids.truncate(self.states.len().saturating_sub(MAX_TRACKED));
+        for (_, id) in ids {
+            self.shown.remove(&id);
+            if let Some(state) = self.states.remove(&id) {
+                self.extend_horizon(id, &state);
+            }
+        }
+    }
+
+    /// Open messages that the lists no longer have. If they are too many, the next call goes on with the others.
+    fn missing(&mut self, polled: &Polled) -> Vec<MessageId> {
+        let open = self.states.iter().filter(|(id, state)| state.is_open && !polled.contains_key(id));
+        let mut ids: Vec<MessageId> = open.map(|(id, _)| *id).collect();
+        let done = ids.partition_point(|id| Some(*id) <= self.last_lookup);
+        ids.rotate_left(done);
+        ids.truncate(MAX_LOOKUPS);
+        self.last_lookup = ids.last().copied();
+        ids
+    }
+
+    /// Reads a list back to the message `until`, or to its end.
+    async fn read_list(
+        &mut self,
+        client: &Client,
+        filter: &Filter,
+        until: Option<MessageId>,
+    ) -> Result<Polled, Error> {
+        let mut polled = Polled::new();
+        let mut path = filter.path();
+        push_query(&mut path, "limit", &FIRST_PAGE_SIZE.to_string());
+        for _ in 0..MAX_PAGES {
+            let page: RawPage = client.send(Call::get(path)).await?.json()?;
+            page.items.into_iter().try_for_each(|item| insert(&mut polled, item))?;
+            let is_enough = polled.keys().next().is_some_and(|oldest| Some(*oldest) <= until);
+            let Some(cursor) = page.next_cursor.filter(|_| !is_enough) else { return Ok(polled) };
+            path = filter.path();
+            push_query(&mut path, "limit", PAGE_SIZE);
+            push_query(&mut path, "cursor", &cursor);
+        }
+        if !std::mem::replace(&mut self.has_warned, true) {
+            output::note(
+                "warning: there are too many messages to follow all of them; narrow the watch with --target or --correlation-id",
+            );
+        }
+        Ok(polled)
     }
 }
 
@@ -99,29 +167,31 @@ impl Watch {
         let mut outage = Outage::default();
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         loop {
-            let polled = match self.id {
-                Some(id) => fetch_message(client, id).await.map(|item| vec![item]),
-                None => self.poll(client, &mut tracker).await,
-            };
-            let items = match polled {
+            let began = source::instant();
+            let (polled, min_pause) = match self.poll(client, &mut tracker).await {
                 Err(error) if tracker.started && is_transient(&error) => {
                     if let Some(notice) = outage.on_failure(&error) {
                         output::note(&notice);
                     }
-                    Vec::new()
+                    (Polled::new(), Duration::ZERO)
                 }
                 polled => {
                     outage.on_success();
-                    polled?
+                    (polled?, (began.elapsed() * IDLE_FACTOR).min(MAX_POLL_INTERVAL))
                 }
             };
-            let mut changed = false;
-            for item in items.iter().rev() {
-                let message = parse(item)?;
-                let is_new = !tracker.states.contains_key(&message.id);
-                if tracker.update(message.id, WatchedState::from(&message)) {
-                    changed = true;
-                    show(client, output, item, &message, is_new).await?;
+            backoff.advance();
+            // At first, only the newest messages are shown.
+            let mut matching = polled.iter().rev().filter(|(_, (_, message))| self.has_status(message));
+            let hidden_up_to = matching.nth(FIRST_PAGE_SIZE).map(|(id, _)| *id).filter(|_| !tracker.started);
+            for (id, (item, message)) in &polled {
+                let is_new = !tracker.states.contains_key(id);
+                let is_wanted =
+                    (self.has_status(message) && Some(*id) > hidden_up_to) || tracker.shown.contains(id);
+                if tracker.update(*id, WatchedState::from(message)) && is_wanted {
+                    backoff.reset();
+                    tracker.shown.insert(*id);
+                    show(client, output, item, message, is_new).await?;
                 }
                 if self.id.is_some() && !message.is_open() {
                     let delivered = message.status == MessageStatus::Delivered;
@@ -131,50 +201,57 @@ impl Watch {
             if self.id.is_none() && output::is_stdout_closed() {
                 return Ok(());
             }
-            if !tracker.started {
-                tracker.oldest = tracker.states.keys().next().copied();
-                tracker.started = true;
-            }
-            if changed {
-                backoff.reset();
-            } else {
-                backoff.advance();
-            }
-            tokio::time::sleep(backoff.current()).await;
+            tracker.started = true;
+            tracker.prune();
+            tokio::time::sleep(backoff.current().max(min_pause)).await;
         }
     }
 
-    /// The newest messages, back to the first one that is known, and the current state of other known ones that were open.
-    async fn poll(&self, client: &Client, tracker: &mut ChangeTracker) -> Result<Vec<Box<RawValue>>, Error> {
-        let mut first = self.filter.path();
-        push_query(&mut first, "limit", PAGE_SIZE);
-        let mut path = first.clone();
-        let mut items = Vec::new();
-        let mut seen = Vec::new();
-        for _ in 0..MAX_PAGES {
-            let page: RawPage = client.send(Call::get(path)).await?.json()?;
-            for item in &page.items {
-                let message = parse(item)?;
-                seen.push(message.id);
-            }
-            items.extend(page.items);
-            let is_enough = !tracker.started && !items.is_empty();
-            let meets_known = seen.iter().any(|id| tracker.states.contains_key(id));
-            let Some(cursor) = page.next_cursor.filter(|_| !is_enough && !meets_known) else { break };
-            path = first.clone();
-            push_query(&mut path, "cursor", &cursor);
+    fn has_status(&self, message: &MessageView<'_>) -> bool {
+        self.filter.status.as_deref().is_none_or(|status| status == message.status.as_str())
+    }
+
+    /// The open messages, the new ones, and those that were open at the last poll.
+    async fn poll(&self, client: &Client, tracker: &mut ChangeTracker) -> Result<Polled, Error> {
+        let mut polled = Polled::new();
+        if let Some(id) = self.id {
+            insert(&mut polled, fetch_message(client, id).await?)?;
+            return Ok(polled);
         }
-        for id in tracker.missing(&seen) {
-            match fetch_message(client, id).await {
+        for status in OPEN_STATUSES {
+            let filter = Filter { status: Some(status.to_owned()), ..self.filter.clone() };
+            polled.extend(tracker.read_list(client, &filter, None).await?);
+        }
+        let until = match self.filter.status.as_deref() {
+            // An old one can be replayed and die again between two polls.
+            Some("dead_letter") => None,
+            _ if tracker.started => tracker.newest,
+            _ => Some(MessageId::MAX),
+        };
+        let listed = tracker.read_list(client, &self.filter, until).await?;
+        let newest = listed.keys().next_back().copied();
+        polled.extend(listed);
+        let lookups = stream::iter(tracker.missing(&polled))
+            .map(|id| async move { (id, fetch_message(client, id).await) });
+        for (id, result) in lookups.buffered(CONCURRENT_LOOKUPS).collect::<Vec<_>>().await {
+            match result {
                 // It has ended since the last poll, and the store has deleted it.
                 Err(Error::Refused(problem)) if problem.status == 404 => {
                     tracker.states.remove(&id);
+                    tracker.shown.remove(&id);
                 }
-                item => items.push(item?),
+                item => insert(&mut polled, item?)?,
             }
         }
-        Ok(items)
+        tracker.newest = tracker.newest.max(newest);
+        Ok(polled)
     }
+}
+
+fn insert(polled: &mut Polled, item: Box<RawValue>) -> Result<(), Error> {
+    let message = parse(&item)?;
+    polled.insert(message.id, (item, message));
+    Ok(())
 }
 
 async fn fetch_message(client: &Client, id: MessageId) -> Result<Box<RawValue>, Error> {
@@ -257,11 +334,13 @@ mod tests {
         assert!(tracker.update(id(5), state("pending", 0)));
         assert!(!tracker.update(id(5), state("pending", 0)));
         assert!(tracker.update(id(5), state("retrying", 1)));
-        tracker.oldest = Some(id(5));
+        tracker.started = true;
         assert!(!tracker.update(id(4), state("delivered", 0)), "it was there before");
         assert!(tracker.update(id(6), state("delivered", 0)));
-        assert_eq!(tracker.missing(&[]), [id(5)]);
-        assert!(tracker.missing(&[id(5)]).is_empty());
+        let died_now =
+            WatchedState { processed_at: Some(Timestamp::EARLIEST_NOW), ..state("dead_letter", 0) };
+        assert!(tracker.update(id(3), died_now));
+        assert_eq!(tracker.missing(&Polled::new()), [id(5)]);
     }
 
     /// The result of `work`, with a client of this hub.

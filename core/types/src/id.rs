@@ -51,6 +51,9 @@ const VERSION_BITS: u128 = 0xf << 76;
 pub struct MessageId(pub Uuid);
 
 impl MessageId {
+    /// Above every id.
+    pub const MAX: Self = Self(Uuid::max());
+
     /// When it was made, in milliseconds since the epoch.
     #[must_use]
     pub fn timestamp_ms(self) -> i64 {
