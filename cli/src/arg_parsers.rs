@@ -5,9 +5,13 @@ use std::path::{Path, PathBuf};
 
 use hub_core::access::Scope;
 use hub_core::parse;
+use hub_types::command::ADDRESS_PLACEHOLDER;
 use url::Url;
 
 use super::Failure;
+
+/// The most bytes of a file that is read whole, and of one message in a file. The hub takes no more in a request.
+pub(crate) const MAX_INPUT_BYTES: usize = 16 << 20;
 
 /// Base URLs, separated by commas; none in an empty variable.
 #[derive(Clone, Debug)]
@@ -15,6 +19,11 @@ pub(crate) struct Addresses(Vec<Url>);
 
 impl Addresses {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if text == ADDRESS_PLACEHOLDER {
+            return Err(
+                "is a placeholder: put an address such as http://10.0.0.5:9000 in its place".to_owned()
+            );
+        }
         parse::list(text).into_iter().map(parse::base_url).collect::<Result<Vec<_>, _>>().map(Self)
     }
 
@@ -44,12 +53,6 @@ pub(crate) fn split_list(given: &[String]) -> Vec<&str> {
     given.iter().flat_map(|text| parse::list(text)).collect()
 }
 
-/// Quoted if necessary, so that a shell reads it as one word.
-pub(crate) fn shell_quote(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
-    if text.chars().all(plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 /// The path, with the home folder in place of `~` or `$HOME`. Read every path of the command line with this: the shell does not
 /// replace `~` in `--data=~/hub`.
 pub(crate) fn expand_path(typed: &Path) -> Result<PathBuf, Failure> {
@@ -68,7 +71,18 @@ pub(crate) fn optional_path(typed: Option<&Path>) -> Result<Option<PathBuf>, Fai
 /// The content of a file.
 pub(crate) fn read_file(typed: &Path) -> Result<Vec<u8>, Failure> {
     let found = expand_path(typed)?;
-    std::fs::read(&found).map_err(|error| Failure::Usage(format!("{}: {error}", found.display())))
+    std::fs::File::open(&found)
+        .and_then(read_bounded)
+        .map_err(|error| Failure::Usage(format!("{}: {error}", found.display())))
+}
+
+fn read_bounded(input: impl std::io::Read) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(MAX_INPUT_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_INPUT_BYTES {
+        return Err(std::io::Error::other(format!("is larger than {} MiB", MAX_INPUT_BYTES >> 20)));
+    }
+    Ok(bytes)
 }
 
 /// An argument's text: itself, the file after `@`, or standard input for `-`.
@@ -85,8 +99,8 @@ pub(crate) fn file_or_stdin(file: &str) -> Result<String, Failure> {
     if file != "-" {
         return read_text(Path::new(file));
     }
-    let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes).map_err(Failure::failed)?;
+    let bytes =
+        read_bounded(std::io::stdin()).map_err(|error| Failure::Usage(format!("standard input: {error}")))?;
     decode("standard input", &bytes)
 }
 

@@ -282,7 +282,7 @@ fn print_restored(restored: &Restored, data: &Path) {
         "restored the state of {} as node {node} of the new cluster {cluster}\n\
          start it with `message-hub serve --data {}`: it takes messages, but calls no service before `message-hub cluster resume`",
         header.at,
-        data.display(),
+        hub_types::shell::quote(&data.to_string_lossy()),
     ));
     if *open_transactions > 0 {
         output::note(&format!(

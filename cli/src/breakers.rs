@@ -205,6 +205,16 @@ const ITEM: &[Column] = &[
     ("max open (s)", "/config/max_open_s"),
 ];
 
+/// What a script gets after a change of the state or the mode.
+const CHANGED: &[Column] = &[
+    ("service", "/service"),
+    ("state", "/state"),
+    ("effective state", "/effective_state"),
+    ("mode", "/mode"),
+    ("mode until", "/mode_until"),
+    ("epoch", "/epoch"),
+];
+
 const WINDOWS: &[Column] = &[
     ("NODE", "/node_id"),
     ("WINDOW", "/status"),
@@ -260,7 +270,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         command => match describe_change(command, &response.json()?).filter(|_| output.is_table()) {
             Some(line) => {
                 note(&line);
-                if output.is_on_screen() { Ok(()) } else { show_breaker(output, &response) }
+                if output.is_on_screen() {
+                    Ok(())
+                } else if matches!(command, Command::Config(_)) {
+                    output.item(&response.body, ITEM)
+                } else {
+                    output.item(&response.body, CHANGED)
+                }
             }
             None => show_breaker(output, &response),
         },

@@ -65,7 +65,8 @@ fn has_prefix(name: &str, prefix: &OsStr) -> bool {
 
 /// The items of a list; none if there is no answer in time.
 fn candidates(path: &str, items: &str, prefix: &OsStr, name: &str, help: &str) -> Vec<CompletionCandidate> {
-    let response = fetch(path).and_then(|response| response.json::<Value>().ok()).unwrap_or_default();
+    let response =
+        fetch(path).and_then(|response| crate::output::parse(&response.body).ok()).unwrap_or_default();
     let items = response.pointer(items).and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |item: &Value, pointer: &str| match item.pointer(pointer)? {
         Value::String(text) => Some(text.clone()),

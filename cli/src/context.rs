@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_node::config::file_name;
+use hub_types::shell::quote;
 use serde_json::{Value, json};
 
 use super::arg_parsers::{self, Addresses};
@@ -82,12 +83,15 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
         Command::Add(add) => {
             let name = add.name.clone();
             if contexts.contexts.contains_key(&name) {
-                let text = format!("{name} already exists. To remove it: message-hub context remove {name}");
+                let text = format!(
+                    "{name} already exists. To remove it: message-hub context remove {}",
+                    quote(&name)
+                );
                 return Err(Failure::Usage(text));
             }
             contexts.contexts.insert(name.clone(), add.context()?);
             contexts.save()?;
-            output::note(&format!("added; to use it from now on: message-hub context use {name}"));
+            output::note(&format!("added; to use it from now on: message-hub context use {}", quote(&name)));
             if let Some(variable) = add.token_env.filter(|name| !is_set(name)) {
                 output::note(&format!("warning: {variable} is not set; it must be when you use {name}"));
             }

@@ -11,7 +11,7 @@ use message_hub_client::ClusterView;
 use secrecy::ExposeSecret as _;
 
 use super::{Exit, Failure, Output, output};
-use crate::arg_parsers::shell_quote;
+
 use crate::args::Format;
 
 /// Where everything is, and what to try.
@@ -93,7 +93,7 @@ fn example_commands(cluster: &DevCluster, demo: bool) -> Result<String, Failure>
     }
     // With its path, since the folder of a fresh build is not in the shell's PATH.
     let program = cluster.nodes().first().map(|node| node.program().display().to_string());
-    let program = shell_quote(&program.unwrap_or_default());
+    let program = hub_types::shell::quote(&program.unwrap_or_default());
     put(&format!("  {program} cluster status"));
     if demo {
         put(&format!("  {program} topics get {TOPIC}   # a topic with two subscribers"));
@@ -136,12 +136,6 @@ pub(super) fn counters(counts: &Counts) -> String {
 mod tests {
     use super::*;
     use hub_devtools::bench::Totals;
-
-    #[test]
-    fn a_path_is_one_word() {
-        assert_eq!(shell_quote("/a/target/message-hub"), "/a/target/message-hub");
-        assert_eq!(shell_quote("/a b/it's"), r"'/a b/it'\''s'");
-    }
 
     #[test]
     fn counters_are_one_line() {

@@ -9,6 +9,7 @@ mod bench_compare;
 mod bench_job;
 mod breakers;
 mod bulk;
+mod canonical_json;
 mod certs;
 mod cluster;
 mod cluster_status;
@@ -211,5 +212,7 @@ fn block_on<F: Future<Output = Result<(), Failure>>>(work: F) -> Result<(), Fail
     runtime.block_on(work)
 }
 
+#[cfg(test)]
+mod offered_commands;
 #[cfg(test)]
 mod testing;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use comfy_table::{ContentArrangement, Table, presets};
 use hub_core::error::{chain, code};
 pub(crate) use hub_devtools::{note, printable};
+use hub_types::raw_json::parse_response;
 use message_hub_client::{Error, Problem};
 use serde::Deserialize;
 use serde_json::Value;
@@ -25,11 +26,19 @@ pub(crate) struct Output {
 }
 
 #[derive(Deserialize)]
-struct Page<'a> {
-    #[serde(borrow, alias = "messages")]
-    items: Vec<&'a RawValue>,
+struct Page<T> {
+    #[serde(alias = "messages")]
+    items: Vec<T>,
     #[serde(default)]
     next_cursor: Option<String>,
+}
+
+impl<T> Page<T> {
+    fn note_cursor(&self) {
+        if let Some(cursor) = &self.next_cursor {
+            note(&format!("more: --cursor {cursor}"));
+        }
+    }
 }
 
 impl Output {
@@ -58,21 +67,15 @@ impl Output {
         if self.format == Format::Json {
             return self.raw(body);
         }
-        let page: Page<'_> = serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
-        if self.format == Format::Jsonl {
-            for item in &page.items {
-                print(json_line(item.get()).as_bytes())?;
-            }
-        } else {
-            let read =
-                |item: &&RawValue| serde_json::from_str(item.get()).map(|item: Value| row(&item, columns));
-            let rows = page.items.iter().map(read).collect::<Result<Vec<_>, _>>();
-            let rows = rows.map_err(|source| Error::Answer { source })?;
-            print(table(columns.iter().map(|(title, _)| *title), rows).as_bytes())?;
+        if self.is_table() {
+            return print_page(&parse(body)?, columns);
         }
-        if let Some(cursor) = page.next_cursor {
-            note(&format!("more: --cursor {cursor}"));
+        let page: Page<&RawValue> =
+            serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
+        for item in &page.items {
+            print(json_line(item.get()).as_bytes())?;
         }
+        page.note_cursor();
         Ok(())
     }
 
@@ -81,20 +84,12 @@ impl Output {
         if !self.is_table() {
             return self.raw(body);
         }
-        let item: Value = serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
-        let lines = columns.iter().map(|(title, pointer)| [(*title).to_owned(), cell(item.pointer(pointer))]);
-        let lines = lines.filter(|[_, text]| !text.is_empty()).map(Vec::from);
-        print(table([], lines).as_bytes())
+        print_item(&parse(body)?, columns)
     }
 
     /// A list within one item, for people: nothing if it is empty.
     pub(crate) fn nested_list(self, body: &Bytes, list: &str, columns: &[Column]) -> Result<(), Failure> {
-        let item: Value = serde_json::from_slice(body).map_err(|source| Error::Answer { source })?;
-        let parts = item.pointer(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-        nested_table(
-            columns.iter().map(|(title, _)| *title),
-            parts.iter().map(|part| row(part, columns)).collect(),
-        )
+        print_list(&parse(body)?, list, columns)
     }
 
     /// Rows built by the caller. `document` holds the same data for the JSON formats.
@@ -117,6 +112,38 @@ impl Output {
         }
         print(body)
     }
+}
+
+/// A response as a tree. Read every response with this that may hold users' JSON: that stays text.
+pub(crate) fn parse(body: &[u8]) -> Result<Value, Error> {
+    parse_response(body).map_err(|source| Error::Answer { source })
+}
+
+/// Prints the table of [`Output::page`].
+fn print_page(page: &Value, columns: &[Column]) -> Result<(), Failure> {
+    let page = Page::<Value>::deserialize(page).map_err(|source| Error::Answer { source })?;
+    print(
+        table(columns.iter().map(|(title, _)| *title), page.items.iter().map(|item| row(item, columns)))
+            .as_bytes(),
+    )?;
+    page.note_cursor();
+    Ok(())
+}
+
+/// Prints the table of [`Output::item`].
+pub(crate) fn print_item(item: &Value, columns: &[Column]) -> Result<(), Failure> {
+    let lines = columns.iter().map(|(title, pointer)| [(*title).to_owned(), cell(item.pointer(pointer))]);
+    let lines = lines.filter(|[_, text]| !text.is_empty()).map(Vec::from);
+    print(table([], lines).as_bytes())
+}
+
+/// Prints the table of [`Output::nested_list`].
+pub(crate) fn print_list(item: &Value, list: &str, columns: &[Column]) -> Result<(), Failure> {
+    let parts = item.pointer(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    nested_table(
+        columns.iter().map(|(title, _)| *title),
+        parts.iter().map(|part| row(part, columns)).collect(),
+    )
 }
 
 /// Prints a table below an item, after an empty line; nothing if it has no rows.

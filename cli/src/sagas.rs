@@ -174,7 +174,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 fn require_completed(response: &Answer) -> Result<(), Failure> {
-    match response.json::<Value>()?["status"].as_str() {
+    match output::parse(&response.body)?["status"].as_str() {
         Some("completed") => Ok(()),
         Some("compensated") => Err(Failure::Reported(Exit::Failed)),
         _ => Err(Failure::Reported(Exit::Unknown)),
@@ -187,11 +187,11 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
         return Ok(());
     }
     output.nested_list(&response.body, "/steps", STEPS)?;
-    let saga: Value = response.json()?;
+    let saga = output::parse(&response.body)?;
     let steps = saga["steps"].as_array().into_iter().flatten();
     let mut messages: Vec<&Value> = steps.filter_map(|step| step["messages"].as_array()).flatten().collect();
     messages.sort_by_key(|message| message["number"].as_u64());
-    output.nested_list(&json!(messages).to_string().into(), "", MESSAGES)?;
+    output::print_list(&json!(messages), "", MESSAGES)?;
     if let Some(id) = saga["id"].as_str().filter(|_| saga["status"] == "stuck") {
         if let Some(message) = messages.last().and_then(|message| message["id"].as_str()) {
             output::note(&format!("to see each attempt and response: message-hub messages get {message}"));

@@ -233,7 +233,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 async fn current_zone(client: &Client, name: &ScheduleArg) -> Result<Option<String>, Error> {
     match client.send(Call::get(name.path(""))).await {
         Err(Error::Refused(problem)) if problem.code == code::NO_SCHEDULE.to_string() => Ok(None),
-        response => Ok(response?.json::<Value>()?["time_zone"].as_str().map(str::to_owned)),
+        response => Ok(output::parse(&response?.body)?["time_zone"].as_str().map(str::to_owned)),
     }
 }
 
@@ -242,7 +242,7 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     if !output.is_table() {
         return Ok(());
     }
-    let schedule: Value = response.json()?;
+    let schedule = output::parse(&response.body)?;
     if let Some(name) = schedule["name"].as_str().filter(|_| schedule["enabled"] == false) {
         output::note(&format!("it does not fire until you run: message-hub schedules enable {name}"));
     }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::arg_parsers::json_text;
 use super::args::ClientArgs;
 use super::messages::PageArgs;
-use super::output::Column;
+use super::output::{self, Column};
 use super::watch::ListWatch;
 use super::{Failure, Output, note, time_args, unregistered};
 
@@ -237,7 +237,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 }
             }
             output.item(&response.body, RESULT)?;
-            if let Some(step) = next_step(&args.command, &response.json()?).filter(|_| output.is_table()) {
+            if let Some(step) =
+                next_step(&args.command, &output::parse(&response.body)?).filter(|_| output.is_table())
+            {
                 note(&step);
             }
             Ok(())
@@ -273,7 +275,7 @@ async fn show_list(
 ) -> Result<(), Failure> {
     output.page(&response.body, LIST)?;
     unregistered::check_filter(client, response, filter.participant.as_ref()).await;
-    let list: Value = response.json()?;
+    let list = output::parse(&response.body)?;
     if let Some(by) = list.pointer("/pause/by").and_then(Value::as_str) {
         let first = if is_restored(client).await { "message-hub cluster resume, then " } else { "" };
         let (who, step) = match by {
@@ -299,8 +301,7 @@ async fn is_restored(client: &Client) -> bool {
 fn show_transaction(output: Output, response: &Answer) -> Result<(), Failure> {
     output.item(&response.body, ITEM)?;
     if output.is_table() {
-        let branches = bytes::Bytes::from(relabel_heuristic(response.json()?).to_string());
-        output.nested_list(&branches, "/participants", BRANCHES)?;
+        output::print_list(&relabel_heuristic(output::parse(&response.body)?), "/participants", BRANCHES)?;
         output.nested_list(&response.body, "/timeline", TIMELINE)?;
     }
     Ok(())

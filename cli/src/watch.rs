@@ -57,7 +57,7 @@ impl ListWatch {
                 Ok(response) => {
                     outage.on_success();
                     let list: List = response.json()?;
-                    if list.items != seen {
+                    if list.items.get() != seen.get() {
                         return Ok(response);
                     }
                     index = list.index;
@@ -102,7 +102,7 @@ pub(super) fn is_transient(error: &Error) -> bool {
 struct List {
     #[serde(default)]
     index: Option<u64>,
-    items: Vec<serde_json::Value>,
+    items: Box<serde_json::value::RawValue>,
 }
 
 #[cfg(test)]

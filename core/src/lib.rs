@@ -29,4 +29,4 @@ pub mod topic;
 pub mod trace;
 pub mod transaction;
 
-pub use hub_types::{backoff, error, hash, hold, id, origin};
+pub use hub_types::{backoff, error, hash, hold, id, origin, shell};

@@ -14,6 +14,7 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Filter, Status};
 use hub_core::port::DeadLetterOutcome;
+use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -21,9 +22,7 @@ use utoipa_axum::routes;
 
 use super::control::ChangeRequest;
 use super::message::{MessagePage, MessageView};
-use super::message::{
-    READERS, authorize_change, conflict, find, list_query, message_response, page_response,
-};
+use super::message::{READERS, authorize_change, conflict, find, list_query, page_response, show};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::{ConsistencyParam, ReasonHeader};
@@ -107,7 +106,7 @@ async fn get(
     if record.status != Status::DeadLetter {
         return Err(no_dead_letter());
     }
-    message_response(&caller, &record, consistency)
+    show(&hub, &caller, record, consistency).await
 }
 
 fn no_dead_letter() -> Problem {
@@ -140,14 +139,15 @@ async fn replay(
         let deadline = hub.deadline();
         let replayed = hub.store_call(deadline, hub.store.replay(id, deadline)).await?;
         let instead = match replayed {
-            DeadLetterOutcome::Conflict(status) if status.is_final() => {
+            DeadLetterOutcome::Conflict(Status::Delivered | Status::Discarded) => {
                 // People who have lost the response to their first replay must not deliver the message twice.
                 format!(
-                    "an earlier replay may have done this, see `message-hub messages get {id}`; to deliver it once more, \
-                     use `message-hub messages resend {id}`"
+                    "an earlier replay may have done this, see `{}`; to deliver it once more, use `{}`",
+                    command::messages_get(id),
+                    command::messages_resend(id)
                 )
             }
-            _ => "`message-hub messages resend` sends a copy once it has ended".to_owned(),
+            _ => format!("`{}` shows where it stands", command::messages_get(id)),
         };
         outcome_response(&change, id, replayed, &format!("replayed: {instead}"))
     };

@@ -2,6 +2,8 @@
 
 use std::io::Write as _;
 
+use hub_core::shell::is_unprintable;
+
 /// Writes a line to standard error. Ignores errors: if it is closed, nobody reads it.
 pub fn note(text: &str) {
     let text = printable(text);
@@ -19,12 +21,10 @@ pub fn pluralize(count: usize, one: &str) -> String {
 /// direction of text. Messages, their targets and proxies can bring these into the output.
 #[must_use]
 pub fn printable(text: &str) -> String {
-    let turns =
-        |char| matches!(char, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let shown = |char: char| match char {
         '\n' => Some('\n'),
-        char if char.is_control() => char.is_whitespace().then_some(' '),
-        char => (!turns(char)).then_some(char),
+        char if is_unprintable(char) => char.is_whitespace().then_some(' '),
+        char => Some(char),
     };
     text.chars().filter_map(shown).collect()
 }

@@ -32,6 +32,20 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             hidden.name
         )));
     }
+    let services =
+        registry.services.values().filter(|one| one.is_inexact && manifest.services.contains_key(&one.name));
+    let schedules = registry
+        .schedules
+        .values()
+        .filter(|one| one.is_inexact && manifest.schedules.contains_key(&one.name));
+    if let Some(name) =
+        services.map(|one| one.name.as_str()).chain(schedules.map(|one| one.name.as_str())).next()
+    {
+        return Err(Failure::Usage(format!(
+            "a manifest would change the content or the metadata of {name}, such as a very long number: make that a string, or \
+             export the others with --label"
+        )));
+    }
     if let Some(label) = manifest.label.as_ref().filter(|_| manifest.is_empty()) {
         return Err(Failure::Usage(format!(
             "nothing carries the label {label}; without --label, everything is exported"

@@ -7,11 +7,14 @@ use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::{DeliverySettings, HealthCheck, Service};
 use message_hub_client::{Client, Error};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::Fields;
 use super::file::SubscriptionFilters;
+use crate::canonical_json::canonical;
 use crate::output;
 use crate::pages::read_all;
 
@@ -28,6 +31,9 @@ pub(super) struct RegisteredService {
     pub(super) label: Option<String>,
     pub(super) revision: u64,
     pub(super) instances: Vec<RegisteredInstance>,
+    /// See [`read_entries`].
+    #[serde(default)]
+    pub(super) is_inexact: bool,
     /// Its settings and its state.
     #[serde(flatten)]
     fields: Value,
@@ -61,6 +67,9 @@ pub(super) struct RegisteredSchedule {
     pub(super) label: Option<String>,
     #[serde(default)]
     pub(super) contents_hidden: bool,
+    /// See [`read_entries`].
+    #[serde(default)]
+    pub(super) is_inexact: bool,
     /// Its settings and its state.
     #[serde(flatten)]
     fields: Value,
@@ -86,16 +95,16 @@ impl RegisteredSchedule {
 
 impl Registry {
     pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        let services = read_all(client, "/api/v1/services?limit=1000").await?;
+        let services = read_entries(client, "/api/v1/services?limit=1000").await?;
         let topics = read_all(client, "/api/v1/topics?limit=1000").await?;
-        let schedules: Vec<RegisteredSchedule> = match read_all(client, "/api/v1/schedules?limit=1000").await
-        {
-            Err(Error::Refused(problem)) if problem.code == code::SCOPE.to_string() => {
-                output::note("warning: schedules are left out, because the token may not read them");
-                Vec::new()
-            }
-            read => read?,
-        };
+        let schedules: Vec<RegisteredSchedule> =
+            match read_entries(client, "/api/v1/schedules?limit=1000").await {
+                Err(Error::Refused(problem)) if problem.code == code::SCOPE.to_string() => {
+                    output::note("warning: schedules are left out, because the token may not read them");
+                    Vec::new()
+                }
+                read => read?,
+            };
         let schedules = schedules.into_iter().map(|schedule| (schedule.name.clone(), schedule)).collect();
         Ok(Self { schedules, ..Self::new(services, topics) })
     }
@@ -145,6 +154,24 @@ impl RegisteredService {
         }
         settings
     }
+}
+
+/// Reads services or schedules. Content or metadata that no manifest can express, such as `1e400`, stays JSON text, and its entry
+/// gets `is_inexact`.
+async fn read_entries<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
+    let parse = |item: Box<RawValue>| {
+        let mut entry = output::parse(item.get().as_bytes())?;
+        for pointer in ["/metadata", "/message/content", "/message/metadata"] {
+            let Some(field) = entry.pointer_mut(pointer) else { continue };
+            let Some(text) = field.as_str() else { continue };
+            match serde_json::from_str::<Value>(text) {
+                Ok(value) if canonical(&value.to_string()) == canonical(text) => *field = value,
+                _ => entry["is_inexact"] = true.into(),
+            }
+        }
+        serde_json::from_value(entry).map_err(|source| Error::Answer { source })
+    };
+    read_all(client, path).await?.into_iter().map(parse).collect()
 }
 
 /// Those of the named fields that differ from their defaults.

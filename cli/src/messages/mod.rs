@@ -7,7 +7,6 @@ use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::time::Timestamp;
 use message_hub_client::{AcceptedView, Answer, Call, Client, MessageView, push_query};
-use serde_json::Value;
 
 use super::args::ClientArgs;
 use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
@@ -17,10 +16,9 @@ use super::{Failure, Output, completers, note, time_args, unregistered};
 mod attempts;
 mod batches;
 mod consumer;
-mod correction;
-mod csv_reader;
+mod feed;
 mod file;
-mod json_array;
+mod keys;
 mod prepare;
 mod resend;
 mod send;
@@ -129,7 +127,7 @@ struct List {
 }
 
 /// Which messages are shown.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 struct Filter {
     /// Only of this status: held, pending, delivering, delivered, retrying, dead_letter, cancelled, expired, discarded.
     #[arg(long)]
@@ -287,13 +285,7 @@ pub(super) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
         return output.raw(&response.body);
     }
     let message: MessageView<'_> = response.json()?;
-    let mut document: Value = response.json()?;
-    if let Some(action) = document.pointer_mut("/waiting_for/action")
-        && let Some(command) = correction::command(&message)?
-    {
-        *action = command.into();
-    }
-    output.item(&document.to_string().into(), ITEM)?;
+    output.item(&response.body, ITEM)?;
     output.nested_list(&response.body, "/copies", &[("SUBSCRIBER", "/target_service"), ("COPY", "/id")])?;
     if message.copies.as_ref().is_some_and(Vec::is_empty) {
         note("no subscription matched, so nobody got a copy");

@@ -41,7 +41,10 @@ impl ExistingService {
             let read = client.send(Call::get(format!("{BASE}/{}", segment(name)))).await;
             match (read, refused) {
                 (Ok(response), _) => {
-                    return Ok(Some(Self { fields: response.json()?, service: response.json()? }));
+                    return Ok(Some(Self {
+                        fields: response.json()?,
+                        service: crate::output::parse(&response.body)?,
+                    }));
                 }
                 // Whoever may not read a service may not register it either, and the registration says so.
                 (Err(Error::Refused(problem)), _) if matches!(problem.status, 403 | 404) => return Ok(None),

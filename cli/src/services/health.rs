@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join;
 use hub_core::id::ServiceName;
-use message_hub_client::{Call, Client, Error, push_query, segment};
+use message_hub_client::{Call, Client, push_query, segment};
 use serde_json::{Value, json};
 
 use super::{service_path, show_with_list};
-use crate::output::Column;
+use crate::output::{self, Column};
 use crate::{Failure, Output};
 
 /// Stands for `passing` if there are no health checks, as in the console.
@@ -65,7 +65,7 @@ pub(super) async fn show_one(
     if !output.is_table() {
         return output.raw(body);
     }
-    let mut health = parse_json(body)?;
+    let mut health = output::parse(body)?;
     let breaker = format!("{BREAKERS}/{}", segment(name.as_str()));
     let (service, breaker) =
         join(fetch_optional(client, service_path(name, "")), fetch_optional(client, breaker)).await;
@@ -87,7 +87,7 @@ pub(super) async fn show_list(
     if !output.is_table() {
         return output.page(body, LIST);
     }
-    let mut page = parse_json(body)?;
+    let mut page = output::parse(body)?;
     // Both lists are sorted by service, and a page of breakers reaches at least as far.
     let mut path = BREAKERS.to_owned();
     if let Some(cursor) = cursor {
@@ -108,16 +108,6 @@ pub(super) async fn show_list(
 }
 
 /// A service for a table: says `not checked` if it has no health check. The hub calls it passing until deliveries fail.
-pub(super) fn for_display(output: Output, service: &Bytes) -> Result<Bytes, Failure> {
-    if !output.is_table() {
-        return Ok(service.clone());
-    }
-    let mut service = parse_json(service)?;
-    mark_unchecked(&mut service);
-    Ok(service.to_string().into())
-}
-
-/// The same for a service that was read already.
 pub(super) fn mark_unchecked(service: &mut Value) {
     if service.pointer("/health_check/kind").and_then(Value::as_str) == Some("none") {
         relabel(service.get_mut("status"));
@@ -154,11 +144,7 @@ fn breaker_block_reason(breaker: &Value) -> Option<Value> {
 /// The answer to a further call; null if there is none. What the command was asked for is known without it.
 async fn fetch_optional(client: &Client, path: String) -> Value {
     let response = client.within(DETAILS_TIMEOUT).send(Call::get(path)).await;
-    response.and_then(|response| response.json()).unwrap_or_default()
-}
-
-fn parse_json(body: &Bytes) -> Result<Value, Failure> {
-    Ok(serde_json::from_slice(body).map_err(|source| Error::Answer { source })?)
+    response.and_then(|response| output::parse(&response.body)).unwrap_or_default()
 }
 
 fn items<'a>(document: &'a mut Value, list: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {

@@ -219,13 +219,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::List { .. } => output.page(&response.body, LIST),
         // Handled above.
         Command::Register(_) | Command::Watch(_) => Ok(()),
-        Command::Get(_) => show_with_list(
-            output,
-            &health::for_display(output, &response.body)?,
-            ITEM,
-            "/instances",
-            INSTANCES,
-        ),
+        Command::Get(_) if output.is_table() => {
+            let mut service = output::parse(&response.body)?;
+            health::mark_unchecked(&mut service);
+            output::print_item(&service, ITEM)?;
+            output::print_list(&service, "/instances", INSTANCES)
+        }
+        Command::Get(_) => output.raw(&response.body),
         Command::Health { name: None, cursor } => {
             health::show_list(&client, output, cursor.as_deref(), &response.body).await
         }

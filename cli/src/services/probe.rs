@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Status;
+use hub_types::command;
 use message_hub_client::{Answer, Call, Client};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -41,7 +42,10 @@ impl TestResult {
     /// What happened to the test message, and what to do next.
     fn summary(&self, service: &ServiceName) -> String {
         if self.status == Status::Delivered {
-            format!("{service} took the test message. If others still wait, see why: message-hub overview")
+            format!(
+                "{service} took the test message. To retry its waiting messages now: {}",
+                command::breakers_reset(service)
+            )
         } else if self.status.is_open() {
             // Only a message that the hub has stored can still be open.
             let id = self.message_id;

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::existing::ExistingService;
 use super::health::mark_unchecked;
-use super::{BASE, INSTANCES, show_with_list};
+use super::{BASE, INSTANCES};
 use crate::arg_parsers::{self, Addresses, json_text};
 use crate::{Failure, Output, output, time_args};
 
@@ -114,9 +114,10 @@ impl Register {
     /// Registers the service, and says what people may not expect of the result.
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         let body = self.body()?;
-        let requested: Value = serde_json::from_str(&body).unwrap_or_default();
+        // The hub says what is wrong with a body that cannot be read.
+        let requested = output::parse(body.as_bytes()).unwrap_or_default();
         let (before, response) = self.send(client, &body, &requested).await?;
-        let registered: Value = response.json()?;
+        let registered = output::parse(&response.body)?;
         show(output, &response, &registered)?;
         let before = before.as_ref();
         let service = registered.get("service").unwrap_or(&Value::Null);
@@ -233,7 +234,8 @@ fn show(output: Output, response: &Answer, registered: &Value) -> Result<(), Fai
             mark_unchecked(service);
         }
         let columns = [("service", "/service/name"), ("revision", "/revision"), ("secret", "/secret")];
-        show_with_list(output, &shown.to_string().into(), &columns, "/service/instances", INSTANCES)?;
+        output::print_item(&shown, &columns)?;
+        output::print_list(&shown, "/service/instances", INSTANCES)?;
     } else {
         output.raw(&response.body)?;
     }

@@ -223,7 +223,13 @@ fn check_path(errors: &mut Vec<FieldError>, pointer: &str, path: &str) {
 
 fn check_delivery(errors: &mut Vec<FieldError>, delivery: &DeliverySettings) {
     check_path(errors, "/delivery/path", &delivery.path);
-    check_range(errors, "/delivery/timeout_ms", delivery.timeout_ms, 100, 300_000);
+    check_range(
+        errors,
+        "/delivery/timeout_ms",
+        delivery.timeout_ms,
+        100,
+        hub_types::consumer::MAX_ATTEMPT_TIMEOUT_MS,
+    );
     check_range(errors, "/delivery/max_concurrency", delivery.max_concurrency, 1, 200);
     if let Some(rate) = delivery.rate_per_second {
         check_range(errors, "/delivery/rate_per_second", rate, 1, DeliverySettings::MAX_PER_SECOND);

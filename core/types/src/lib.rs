@@ -3,6 +3,7 @@
 //! The Rust client compiles this crate, so it holds no state machine and depends on little.
 
 pub mod backoff;
+pub mod command;
 pub mod consumer;
 pub mod error;
 pub mod hash;
@@ -12,6 +13,8 @@ pub mod message;
 pub mod message_input;
 pub mod origin;
 pub mod parse;
+pub mod raw_json;
 pub mod resend;
+pub mod shell;
 pub mod time;
 pub mod topic;

@@ -310,10 +310,10 @@ impl WaitingFor {
         Self { until, ..self }
     }
 
-    /// Sets the action to `message-hub` with these arguments.
+    /// Sets the action to one of [`crate::command`].
     #[must_use]
-    pub fn action(self, arguments: String) -> Self {
-        Self { action: Some(format!("message-hub {arguments}")), ..self }
+    pub fn action(self, command: String) -> Self {
+        Self { action: Some(command), ..self }
     }
 }
 

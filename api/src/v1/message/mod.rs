@@ -21,8 +21,8 @@ pub use view::{CancelledView, HeldView};
 pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};
 
 pub(super) use filter::{NAME, READERS, list_query, visible_to};
-pub(super) use read::{authorize_change, conflict, find, no_message};
-pub(super) use view::{message_response, page_response, preview_response};
+pub(super) use read::{authorize_change, conflict, find, no_message, show};
+pub(super) use view::{page_response, preview_response};
 
 use crate::hub::Hub;
 

@@ -17,7 +17,7 @@ use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
-use super::view::{CancelledView, message_response, page_response, waiting_message_response};
+use super::view::{CancelledView, message_response, page_response};
 use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView};
 use crate::extract::{Caller, HalfClose, Params, message_id};
@@ -130,7 +130,7 @@ pub(super) async fn get(
     let id = message_id(&id)?;
     // Messages in the cache are final, so even a fresh read of the store would return the same.
     if let Ok(Some(record)) = hub.cache.get_finished(id).await {
-        return message_response(&caller, &require_visible(&caller, Some(record))?, consistency);
+        return message_response(&caller, &require_visible(&caller, Some(record))?, None, None, consistency);
     }
     let record = find(&hub, &caller, id, consistency, hub.deadline()).await?;
     if wait == 0 || !record.status.is_open() {
@@ -155,7 +155,7 @@ pub(super) async fn wait_for_end(hub: &Hub, id: MessageId, long_poll: &LongPoll<
 }
 
 /// The response with a message, and with what it waits for.
-async fn show(
+pub(crate) async fn show(
     hub: &Hub,
     caller: &Caller,
     mut record: Record,
@@ -170,7 +170,7 @@ async fn show(
         if record.status == Status::Held { held_by(hub, record.message.id, &state).await? } else { None };
     let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
     clear_overdue_attempt_time(&mut record, &state, now);
-    waiting_message_response(caller, &record, held_back_by, waiting_for, consistency)
+    message_response(caller, &record, held_back_by, waiting_for, consistency)
 }
 
 /// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.

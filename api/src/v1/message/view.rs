@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
-use super::waiting::dead_lettered;
+use super::waiting::{correction_command, needs_correction};
 use crate::extract::Caller;
 use crate::problem::Problem;
 use crate::v1::control::{HUB_CONSISTENCY, consistency_name};
@@ -152,17 +152,7 @@ fn corrupt_message(error: &serde_json::Error) -> Problem {
 }
 
 /// One message with its attempts.
-pub(crate) fn message_response(
-    caller: &Caller,
-    record: &Record,
-    consistency: Consistency,
-) -> Result<Response, Problem> {
-    let waiting_for = (record.status == Status::DeadLetter).then(|| dead_lettered(record));
-    waiting_message_response(caller, record, None, waiting_for, consistency)
-}
-
-/// One message that may be held back.
-pub(super) fn waiting_message_response(
+pub(super) fn message_response(
     caller: &Caller,
     record: &Record,
     held_back_by: Option<&'static str>,
@@ -171,6 +161,8 @@ pub(super) fn waiting_message_response(
 ) -> Result<Response, Problem> {
     let view = message_view(caller, record, true).map_err(|error| corrupt_message(&error))?;
     let held_back_by = held_back_by.map(Cow::Borrowed);
+    let waiting_for = waiting_for
+        .map(|wait| if needs_correction(record) { wait.action(correction_command(&view)) } else { wait });
     Ok(json_response(&MessageView { held_back_by, waiting_for, ..view }, consistency))
 }
 

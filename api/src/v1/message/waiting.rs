@@ -2,16 +2,21 @@
 
 use hub_core::breaker;
 use hub_core::control::State;
-use hub_core::delivery::{Admission, DeadReason, may_call};
+use hub_core::delivery::{Admission, DeadReason, TransportError, may_call};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
 use hub_core::registry::{DeliveryMode, Pause, PauseCause};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-use hub_types::message::WaitingFor;
+use hub_types::command;
+use hub_types::consumer::timeout_advice;
+use hub_types::message::{MessageView, WaitingFor};
+use hub_types::raw_json::compact;
 
 /// The error class of an attempt whose node did not report how it ended.
 const LEASE_EXPIRED: &str = "lease_expired";
+/// In a command, longer content comes from a file. In bytes.
+const MAX_INLINE_CONTENT: usize = 1_000;
 
 /// What holds a message until somebody decides.
 pub(super) enum HeldBy {
@@ -37,10 +42,10 @@ pub(super) fn waiting_for(
     state: &State,
     now: Timestamp,
 ) -> Option<WaitingFor> {
-    match record.status {
+    let wait = match record.status {
         Status::Delivering => Some(delivering(record, state)),
         Status::Held => Some(held(record, held_by, state)),
-        Status::DeadLetter => Some(dead_lettered(record)),
+        Status::DeadLetter => Some(dead_lettered(record, now)),
         Status::Pending if record.is_behind() => Some(behind(record)),
         Status::Pending | Status::Retrying => {
             let obstacle = service_blocker(&record.message.target, state, now);
@@ -58,7 +63,8 @@ pub(super) fn waiting_for(
             }))
         }
         Status::Delivered | Status::Cancelled | Status::Expired | Status::Discarded => None,
-    }
+    };
+    wait.map(|wait| with_timeout_advice(wait, record, state))
 }
 
 /// A node is delivering it. If that node is gone, only the end of its lease shows it.
@@ -86,18 +92,12 @@ fn delivering(record: &Record, state: &State) -> WaitingFor {
 /// An earlier message with the same key is still open.
 fn behind(record: &Record) -> WaitingFor {
     let name = &record.message.target;
-    let key = shell_word(record.message.ordering_key.as_deref().unwrap_or_default());
+    let key = record.message.ordering_key.as_deref().unwrap_or_default();
     WaitingFor::new(
         "ordering_key",
         format!("an earlier message for {name} with the same ordering key has not ended yet"),
     )
-    .action(format!("messages list --target {name} --ordering-key={key}"))
-}
-
-/// A sender's text as one word of a shell command.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "-_.:/@".contains(char));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    .action(command::messages_of_key(name, key))
 }
 
 /// What a message waits for whose target is not called; `None` if the hub pushes it.
@@ -107,14 +107,14 @@ fn unpushed(record: &Record, planned: Option<Timestamp>, state: &State) -> Optio
         (DeliveryMode::Push, _) => return None,
         (DeliveryMode::Topic, _) if planned.is_none() || record.status == Status::Retrying => {
             WaitingFor::new("fan_out", "it is due, and the hub will store a copy for each subscriber")
-                .action(format!("topics get {name}"))
+                .action(command::topics_get(name))
         }
         (_, Some(planned)) => own_schedule(record, planned),
         (_, None) => WaitingFor::new(
             "consumer",
             format!("it is due, and waits for a consumer of {name} to receive it"),
         )
-        .action(format!("services backlog {name}")),
+        .action(command::services_backlog(name)),
     })
 }
 
@@ -123,7 +123,7 @@ fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor 
     match held_by {
         Some(HeldBy::Joined(transaction)) => {
             WaitingFor::new("transaction", format!("transaction {transaction} is not decided yet"))
-                .action(format!("transactions show {transaction}"))
+                .action(command::transactions_show(transaction))
         }
         Some(HeldBy::Hold(HoldKind::Transaction(transaction)))
             if state.transactions.get(*transaction).is_none() =>
@@ -134,18 +134,18 @@ fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor 
                  for more than a minute, ask its participants whether it committed; an administrator then confirms or \
                  discards the message"
             );
-            WaitingFor::new("transaction", explanation).action(format!("messages confirm {id}"))
+            WaitingFor::new("transaction", explanation).action(command::messages_confirm(id))
         }
         Some(HeldBy::Hold(HoldKind::Transaction(transaction))) => {
             let explanation = format!(
                 "it has not joined transaction {transaction} yet; unless its sender repeats the request, the hub drops it when \
                  the transaction ends"
             );
-            WaitingFor::new("transaction", explanation).action(format!("transactions show {transaction}"))
+            WaitingFor::new("transaction", explanation).action(command::transactions_show(transaction))
         }
         Some(HeldBy::Hold(HoldKind::Sender { .. })) | None => {
             WaitingFor::new("sender", undecided(&record.message.sender, state))
-                .action(format!("messages confirm {id}"))
+                .action(command::messages_confirm(id))
         }
     }
 }
@@ -163,7 +163,7 @@ fn undecided(sender: &ServiceName, state: &State) -> String {
 }
 
 /// A dead letter. If its target refused it for good, only other content helps, and the target's answer may say what is wrong.
-pub(super) fn dead_lettered(record: &Record) -> WaitingFor {
+pub(super) fn dead_lettered(record: &Record, now: Timestamp) -> WaitingFor {
     let why =
         record.error_message.as_deref().or(record.dead_reason.as_deref()).unwrap_or("no reason is known");
     let id = record.message.id;
@@ -172,17 +172,51 @@ pub(super) fn dead_lettered(record: &Record) -> WaitingFor {
             "replay",
             format!("the hub has given up: {why}; its saga shows what you can do"),
         )
-        .action(format!("sagas get {}", saga.origin.id));
+        .action(command::sagas_get(saga.origin.id));
     }
-    if record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str()) {
+    if needs_correction(record) {
         let explanation = format!(
             "the hub has given up: {why}; unless its target has changed, the same content would be refused again, so correct \
              it and send it as a new message"
         );
-        return WaitingFor::new("replay", explanation).action(format!("messages get {id} -o json"));
+        return WaitingFor::new("replay", explanation);
     }
-    WaitingFor::new("replay", format!("the hub has given up: {why}"))
-        .action(format!("dead-letters replay {id}"))
+    if record.message.expires_at.is_some_and(|end| end <= now) {
+        let explanation =
+            format!("the hub has given up: {why}; the message has expired since, so it cannot be replayed");
+        return WaitingFor::new("replay", explanation).action(command::dead_letters_discard(id));
+    }
+    WaitingFor::new("replay", format!("the hub has given up: {why}")).action(command::dead_letters_replay(id))
+}
+
+/// Whether only other content helps a dead letter. Its command depends on what the caller may read; see [`correction_command`].
+pub(super) fn needs_correction(record: &Record) -> bool {
+    record.status == Status::DeadLetter
+        && record.message.saga().is_none()
+        && record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str())
+}
+
+/// The command that sends a rejected message as a new one. Whoever copies it corrects the content.
+pub(super) fn correction_command(message: &MessageView<'_>) -> String {
+    let content = message.content.get();
+    let is_inline = !message.contents_hidden && content.len() <= MAX_INLINE_CONTENT;
+    command::messages_send(message, &if is_inline { compact(content) } else { "@FILE".to_owned() })
+}
+
+/// Adds the limit that the last attempt has exceeded, and the ways out.
+fn with_timeout_advice(mut wait: WaitingFor, record: &Record, state: &State) -> WaitingFor {
+    if record.error_message.as_deref() == Some(TransportError::Timeout.describe())
+        && let Some(service) =
+            state.services.get(&record.message.target).filter(|service| service.is_pushed())
+    {
+        let seconds = f64::from(service.delivery.timeout_ms) / 1_000.0;
+        wait.explanation =
+            format!("{}. An attempt times out after {seconds} s, and {}", wait.explanation, timeout_advice());
+        if matches!(&*wait.reason, "retry" | "answer") {
+            return wait.action(command::services_get(&service.name));
+        }
+    }
+    wait
 }
 
 /// The condition that must change before the service gets any message, whatever its breaker says.
@@ -194,22 +228,22 @@ pub(crate) fn service_blocker(name: &ServiceName, state: &State, now: Timestamp)
                 "cluster_resume",
                 "the cluster was restored from a backup and delivers nothing yet",
             )
-            .action("cluster resume".to_owned()),
+            .action(command::cluster_resume()),
         ),
         Admission::NoTarget => Some(
             WaitingFor::new("registration", format!("{name} is not registered"))
-                .action(format!("services register {name} URL")),
+                .action(command::services_register(name, command::ADDRESS_PLACEHOLDER)),
         ),
         Admission::Paused => Some(
             WaitingFor::new(
                 "service_resume",
                 paused(name, service.and_then(|service| service.pause.as_ref())),
             )
-            .action(format!("services resume {name}")),
+            .action(command::services_resume(name)),
         ),
         Admission::NoInstance => Some(
             WaitingFor::new("instance", format!("no instance of {name} can take deliveries"))
-                .action(format!("services health {name}")),
+                .action(command::services_health(name)),
         ),
         Admission::Allowed | Admission::NotPushed | Admission::ThrottledUntil(_) => None,
     }
@@ -241,14 +275,12 @@ pub(crate) fn breaker_blocker(
         return Some(
             WaitingFor::new("circuit_breaker", explanation)
                 .until(breaker.mode_until)
-                .action(format!("breakers auto {name}")),
+                .action(command::breakers_auto(name)),
         );
     }
     retry_at.is_some().then(|| {
         let explanation = format!("the circuit breaker of {name} is open: its last calls failed");
-        WaitingFor::new("circuit_breaker", explanation)
-            .until(retry_at)
-            .action(format!("breakers show {name}"))
+        WaitingFor::new("circuit_breaker", explanation).until(retry_at).action(command::breakers_show(name))
     })
 }
 
@@ -269,14 +301,14 @@ fn scheduled(
     breaker: Option<&breaker::Record>,
 ) -> WaitingFor {
     let name = &record.message.target;
-    let reset = format!("breakers reset {name}");
+    let reset = command::breakers_reset(name);
     let held_open = breaker.and_then(|breaker| forced_open(name, breaker));
     match (held_back_by, planned) {
         // Its own schedule delays it for longer than anything else.
         (Some(_), Some(planned)) if record.retry_at == Some(planned) => own_schedule(record, planned),
         (Some(reason @ "circuit_breaker"), _) => {
             let (explanation, action) = match held_open {
-                Some(explanation) => (explanation, format!("breakers auto {name}")),
+                Some(explanation) => (explanation, command::breakers_auto(name)),
                 None => (format!("the circuit breaker of {name} is open: its last deliveries failed"), reset),
             };
             WaitingFor::new(reason, explanation).until(record.retry_at).action(action)
@@ -298,7 +330,7 @@ fn scheduled(
                 "it is due, and waits for a delivery slot: other messages for {name} are ahead of it, or the node has none free \
                  (`delivery.slots`)"
             );
-            WaitingFor::new("turn", explanation).action(format!("services backlog {name}"))
+            WaitingFor::new("turn", explanation).action(command::services_backlog(name))
         }
     }
 }
@@ -316,7 +348,7 @@ fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
         Some(Attempt { error_class: Some(class), .. }) if &**class == Attempt::RETRY_AFTER => {
             return WaitingFor::new("retry_after", format!("{name} has asked for a pause"))
                 .until(Some(planned))
-                .action(format!("breakers reset {name}"));
+                .action(command::breakers_reset(name));
         }
         Some(Attempt { node, error_class: Some(class), .. }) if &**class == LEASE_EXPIRED => {
             format!("node {node} was delivering it and is gone: the message may have arrived")
@@ -326,5 +358,5 @@ fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
             format!("the last attempt failed: {why}")
         }
     };
-    WaitingFor::new("retry", explanation).until(Some(planned)).action(format!("services test {name}"))
+    WaitingFor::new("retry", explanation).until(Some(planned)).action(command::services_test(name))
 }

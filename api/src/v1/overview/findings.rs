@@ -12,6 +12,7 @@ use hub_core::message;
 use hub_core::port::{Backlog, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
+use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -74,7 +75,7 @@ impl Finding {
         kind: impl Into<Cow<'static, str>>,
         severity: Severity,
         explanation: impl Into<String>,
-        command: &str,
+        action: &str,
     ) -> Self {
         Self {
             kind: kind.into(),
@@ -85,7 +86,7 @@ impl Finding {
             since: None,
             until: None,
             explanation: explanation.into(),
-            action: Some(format!("message-hub {command}")),
+            action: Some(action.to_owned()),
         }
     }
 
@@ -116,7 +117,7 @@ impl Finding {
         self.explanation.push_str(&format!(
             "; message {id} got this answer, and would pause them again: cancel or correct it before you resume them"
         ));
-        self.action = Some(format!("message-hub messages get {id}"));
+        self.action = Some(command::messages_get(id));
     }
 }
 
@@ -164,7 +165,7 @@ pub(super) fn sort(findings: &mut [Finding]) {
 
 fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
-    let status = "cluster status";
+    let status = &command::cluster_status();
     for (group, state) in inputs.cluster.groups().filter(|(_, group)| group.leader.is_none()) {
         let voters = state.voters.len();
         let explanation = format!(
@@ -180,7 +181,7 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
                 Finding::new("node_away", Severity::Critical, format!("node {id} does not answer"), status);
             Finding { since: node.last_seen_ago.map(|time| inputs.now.minus(time)), ..finding }
         } else if node.draining {
-            let undrain = format!("cluster undrain {id}");
+            let undrain = command::cluster_undrain(id);
             Finding::new("node_draining", Severity::Notice, format!("node {id} takes no new work"), &undrain)
         } else {
             continue;
@@ -195,7 +196,8 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
     }
     if let Some(restore_hold) = &inputs.state.restore_hold {
         let explanation = "the cluster was restored from a backup and delivers nothing yet";
-        let finding = Finding::new("cluster_resume", Severity::Critical, explanation, "cluster resume");
+        let finding =
+            Finding::new("cluster_resume", Severity::Critical, explanation, &command::cluster_resume());
         let messages = inputs.backlogs.values().map(|backlog| backlog.depth).sum();
         found.push(Finding { messages, since: Some(restore_hold.backup_at), ..finding });
     }
@@ -228,7 +230,7 @@ fn quorum_finding(inputs: &Inputs<'_>, own: &[Trouble]) -> Option<Finding> {
         }
         _ => return None,
     };
-    Some(Finding::new("node_away", severity, explanation, "cluster status"))
+    Some(Finding::new("node_away", severity, explanation, &command::cluster_status()))
 }
 
 /// Whether all nodes are live, and each group can lose one. A cluster that grows is not there yet: newcomers vote in `control`
@@ -250,15 +252,15 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
     let is_refused = [Check::RAFT_CERTIFICATE, Check::REST_CERTIFICATE].contains(&trouble.check.as_str());
     let severity = if trouble.failing || is_refused { Severity::Critical } else { Severity::Warning };
     let explanation = format!("node {}: {}: {}", node.id, trouble.check, trouble.detail);
-    let finding =
-        Finding::new("node_check", severity, explanation, &format!("health --url {}", node.rest_url));
+    let finding = Finding::new("node_check", severity, explanation, &command::health(&node.rest_url));
     Some(Finding { node: Some(node.id.0), ..finding })
 }
 
 fn pause_finding(state: &State) -> Option<Finding> {
-    let resume = if state.restore_hold.is_some() { "cluster resume" } else { "transactions resume" };
+    let resume =
+        if state.restore_hold.is_some() { command::cluster_resume() } else { command::transactions_resume() };
     let explanation = "all transactions and sagas are paused";
-    let finding = || Finding::new("transactions_paused", Severity::Warning, explanation, resume);
+    let finding = || Finding::new("transactions_paused", Severity::Warning, explanation, &resume);
     state.transactions.pause.is_some().then(finding)
 }
 
@@ -273,7 +275,7 @@ fn stuck_transactions_finding(state: &State) -> Option<Finding> {
         }
     };
     let finding =
-        Finding::new("transactions_stuck", Severity::Critical, explanation, "transactions list --stuck");
+        Finding::new("transactions_stuck", Severity::Critical, explanation, &command::transactions_stuck());
     Some(Finding { since: Some(first.created_at), ..finding })
 }
 
@@ -282,11 +284,10 @@ fn stuck_sagas_finding(state: &State) -> Option<Finding> {
     let first = stuck.next()?;
     let why = explain_stuck(first)?;
     let (explanation, command) = match stuck.count() {
-        0 => (format!("a saga is stuck: {why}"), format!("sagas get {}", first.id)),
-        others => (
-            format!("{} sagas are stuck; in the oldest, {why}", others + 1),
-            "sagas list --status stuck".to_owned(),
-        ),
+        0 => (format!("a saga is stuck: {why}"), command::sagas_get(first.id)),
+        others => {
+            (format!("{} sagas are stuck; in the oldest, {why}", others + 1), command::sagas_list("stuck"))
+        }
     };
     Some(Finding {
         since: Some(first.updated_at),
@@ -321,14 +322,14 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
     }
     if let Some(slow) = inputs.waits.get(name).filter(|wait| **wait >= SLOW_THRESHOLD) {
         let explanation = format!("{name} does not keep up with its messages");
-        let backlogs = format!("services backlog {name}");
+        let backlogs = command::services_backlog(name);
         let finding = Finding::new("backlog", Severity::Warning, explanation, &backlogs);
         return Some(finding.service(name, backlog.depth, Some(inputs.now.minus(*slow))));
     }
     let service =
         service.filter(|service| ServiceStatus::of(service, inputs.state) == ServiceStatus::Critical)?;
     let explanation = format!("no instance of {name} passes its health check; messages still go to all");
-    let health = format!("services health {name}");
+    let health = command::services_health(name);
     let since = service.instances.values().map(|instance| instance.health_since).max();
     let finding = Finding::new("health_check", Severity::Warning, explanation, &health);
     Some(finding.service(name, backlog.depth, since))
@@ -341,7 +342,7 @@ pub(super) fn retries_finding(backlog: &Backlog, last: &message::Record, state: 
     let explanation = format!("deliveries to {name} fail and are tried again: {why}");
     let is_pushed = state.services.get(name).is_none_or(|service| service.is_pushed());
     let command =
-        if is_pushed { format!("services test {name}") } else { format!("messages get {}", last.message.id) };
+        if is_pushed { command::services_test(name) } else { command::messages_get(last.message.id) };
     let finding = Finding::new("retry", Severity::Warning, explanation, &command);
     let finding = Finding { until: last.retry_at, ..finding };
     finding.service(name, backlog.depth, Some(last.message.created_at))
@@ -352,7 +353,7 @@ fn breaker_finding(service: &Service, record: &Record, idle_at: Option<Timestamp
     let name = &service.name;
     let retry_at = record.retry_at();
     if let Some(explanation) = forced_open(name, record) {
-        let auto = format!("breakers auto {name}");
+        let auto = command::breakers_auto(name);
         let finding = Finding::new("circuit_breaker", Severity::Warning, explanation, &auto);
         return Some(Finding { until: record.mode_until, ..finding });
     }
@@ -365,11 +366,11 @@ fn breaker_finding(service: &Service, record: &Record, idle_at: Option<Timestamp
         }
         let explanation =
             format!("deliveries to {name} failed; its next messages will test whether it is back");
-        let reset = format!("breakers reset {name}");
+        let reset = command::breakers_reset(name);
         return Some(Finding::new("circuit_breaker", Severity::Notice, explanation, &reset));
     }
     let explanation = format!("deliveries to {name} fail, so its circuit breaker is open");
-    let show = format!("breakers show {name}");
+    let show = command::breakers_show(name);
     let finding = Finding::new("circuit_breaker", Severity::Critical, explanation, &show);
     Some(Finding { until: retry_at, ..finding })
 }
@@ -387,10 +388,10 @@ fn dead_letters_finding(name: &ServiceName, backlog: &Backlog) -> Option<Finding
     let count = backlog.dead_letters;
     let explanation = match count {
         0 => return None,
-        1 => format!("the hub gave up on a message for {name}"),
-        _ => format!("the hub gave up on {count} messages for {name}"),
+        1 => format!("{name} has a dead letter"),
+        _ => format!("{name} has {count} dead letters"),
     };
-    let list = format!("dead-letters list --service {name}");
+    let list = command::dead_letters_list(name);
     Some(Finding::new("dead_letters", Severity::Warning, explanation, &list).service(name, count, None))
 }
 

@@ -5,6 +5,7 @@ use hub_core::id::{MessageId, SagaId};
 use hub_core::origin::SagaPhase;
 use hub_core::saga::{Cause, Move, Outcome, Saga, Step, StuckReason};
 use hub_core::time::Timestamp;
+use hub_types::command;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -293,15 +294,15 @@ pub(crate) fn explain_stuck(saga: &Saga) -> Option<String> {
 
 fn waiting_for(saga: &Saga, step: &Step, state: &State, now: Timestamp) -> WaitingFor {
     if let Some(explanation) = explain_stuck(saga) {
-        return WaitingFor::new("operator", explanation).action(format!("sagas retry {}", saga.id));
+        return WaitingFor::new("operator", explanation).action(command::sagas_retry(saga.id));
     }
     if state.restore_hold.is_none() && state.transactions_paused() {
         return WaitingFor::new("transactions_resume", "transactions and sagas are paused")
-            .action("transactions resume".to_owned());
+            .action(command::transactions_resume());
     }
     let (name, service) = (&step.name, &step.action.target);
     let answer = |explanation: String| {
-        WaitingFor::new("answer", explanation).action(format!("messages get {}", saga.current.message))
+        WaitingFor::new("answer", explanation).action(command::messages_get(saga.current.message))
     };
     if saga.is_aborting() {
         return answer(format!(

@@ -4,6 +4,7 @@ use hub_core::control::State;
 use hub_core::registry::Instance;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Branch, BranchEnd, TransactionId};
+use hub_types::command;
 
 use crate::v1::message::{WaitingFor, breaker_blocker};
 
@@ -18,17 +19,17 @@ pub(super) fn waiting_for(
     let name = &branch.participant.service;
     if state.restore_hold.is_some() {
         let explanation = "the cluster was restored from a backup and calls no participant yet";
-        return WaitingFor::new("cluster_resume", explanation).action("cluster resume".to_owned());
+        return WaitingFor::new("cluster_resume", explanation).action(command::cluster_resume());
     }
     if state.transactions_paused() {
         return WaitingFor::new("transactions_resume", "transactions are paused")
-            .action("transactions resume".to_owned());
+            .action(command::transactions_resume());
     }
     let Some(service) = state.services.get(name) else {
         return WaitingFor::new("registration", format!("{name} is not registered"))
-            .action(format!("services register {name} URL"));
+            .action(command::services_register(name, command::ADDRESS_PLACEHOLDER));
     };
-    let health = format!("services health {name}");
+    let health = command::services_health(name);
     if !service.instances.values().any(Instance::is_available) {
         return WaitingFor::new("instance", format!("no instance of {name} can be called")).action(health);
     }
@@ -38,8 +39,11 @@ pub(super) fn waiting_for(
     if matches!(branch.end, BranchEnd::Stuck { .. }) {
         let explanation =
             format!("{name} does not follow the decision: repair it, or settle its part by hand");
-        return WaitingFor::new("answer", explanation)
-            .action(format!("transactions resolve {id} {} --note TEXT", branch.participant.id));
+        return WaitingFor::new("answer", explanation).action(command::transactions_resolve(
+            id,
+            &branch.participant.id,
+            "TEXT",
+        ));
     }
     WaitingFor::new("answer", format!("{name} has not confirmed it; the hub calls it until it does"))
         .action(health)

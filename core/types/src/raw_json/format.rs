@@ -1,7 +1,13 @@
 //! Shows JSON text with one member a line, and undoes that. Numbers, strings and the order of members stay as they were sent.
 
+use crate::shell::is_unprintable;
+
+/// Deeper levels are not indented further, or the text would grow with its length times its depth.
+const MAX_INDENT: usize = 12;
+
 /// `json` with line breaks and indentation. It must be valid.
-pub(crate) fn pretty(json: &str) -> String {
+#[must_use]
+pub fn pretty(json: &str) -> String {
     let mut text = String::with_capacity(json.len() * 2);
     let mut depth = 0_usize;
     let mut chars = json.chars().peekable();
@@ -37,7 +43,8 @@ pub(crate) fn pretty(json: &str) -> String {
 
 /// `json` without the spaces and line breaks between its parts: the hub counts them as content, which has a limit. It must be
 /// valid.
-pub(crate) fn compact(json: &str) -> String {
+#[must_use]
+pub fn compact(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut chars = json.chars();
     while let Some(char) = chars.next() {
@@ -50,22 +57,23 @@ pub(crate) fn compact(json: &str) -> String {
     text
 }
 
-/// Copies a string whose first quote has been read.
+/// Copies a string whose first quote has been read. Characters that a screen would not show become escapes of the same value.
 fn copy_string(text: &mut String, chars: &mut impl Iterator<Item = char>) {
     text.push('"');
     while let Some(char) = chars.next() {
-        text.push(char);
         match char {
-            '\\' => text.extend(chars.next()),
             '"' => break,
-            _ => {}
+            '\\' => text.extend([char].into_iter().chain(chars.next())),
+            char if is_unprintable(char) => text.push_str(&format!("\\u{:04x}", u32::from(char))),
+            char => text.push(char),
         }
     }
+    text.push('"');
 }
 
 fn new_line(text: &mut String, depth: usize) {
     text.push('\n');
-    text.extend(std::iter::repeat_n("  ", depth));
+    text.extend(std::iter::repeat_n("  ", depth.min(MAX_INDENT)));
 }
 
 #[cfg(test)]

@@ -1,0 +1,153 @@
+//! The `message-hub` commands that the API and the console offer. A test of the command line parses each with its own
+//! definitions.
+
+use std::fmt::Display;
+
+use crate::message::MessageView;
+use crate::raw_json::compact;
+use crate::shell::quote;
+
+macro_rules! commands {
+    ($($name:ident($($value:ident),*) = $pattern:literal;)+) => {
+        /// The name and the pattern of each command; see [`render`].
+        pub const PATTERNS: &[(&str, &str)] = &[$((stringify!($name), $pattern)),+];
+
+        $(
+            #[doc = concat!("`message-hub ", $pattern, "`")]
+            #[must_use]
+            pub fn $name($($value: impl Display),*) -> String {
+                render($pattern, &[$($value.to_string()),*])
+            }
+        )+
+    };
+}
+
+commands! {
+    overview() = "overview";
+    explain(code) = "explain {}";
+    health(url) = "health --url={}";
+
+    messages_get(id) = "messages get {}";
+    messages_list(status, target, sender, message_type, correlation_id, ordering_key, since) =
+        "messages list --status={} --target={} --sender={} --type={} --correlation-id={} --ordering-key={} --since={}";
+    messages_of_key(target, key) = "messages list --target={} --ordering-key={}";
+    messages_confirm(id) = "messages confirm {}";
+    messages_discard(id) = "messages discard {}";
+    messages_cancel(id) = "messages cancel {}";
+    messages_resend(id) = "messages resend {}";
+
+    dead_letters_list(service) = "dead-letters list --service={}";
+    dead_letters_replay(id) = "dead-letters replay {}";
+    dead_letters_discard(id) = "dead-letters discard {}";
+    dead_letters_replay_all(service, reason, error, before) = "dead-letters replay --service={} --dead-reason={} --error={} --before={}";
+    dead_letters_discard_all(service, reason, error, before) = "dead-letters discard --service={} --dead-reason={} --error={} --before={}";
+    dead_letters_stop_job(job) = "dead-letters jobs {} --stop";
+
+    services_list(status, tag) = "services list --status={} --tag={}";
+    services_get(name) = "services get {}";
+    services_health(name) = "services health {}";
+    services_backlog(name) = "services backlog {}";
+    services_test(name) = "services test {}";
+    services_register(name, address) = "services register {} {}";
+    services_pause(name) = "services pause {}";
+    services_resume(name) = "services resume {}";
+    services_rotate_secret(name) = "services secret rotate {}";
+
+    topics_list() = "topics list";
+    topics_get(name) = "topics get {}";
+    topics_delete(name) = "topics delete {}";
+    topics_subscribe(name, service) = "topics subscribe {} {}";
+    topics_unsubscribe(name, service) = "topics unsubscribe {} {}";
+
+    schedules_list() = "schedules list";
+    schedules_get(name) = "schedules get {}";
+    schedules_run(name) = "schedules run {}";
+    schedules_enable(name) = "schedules enable {}";
+    schedules_disable(name) = "schedules disable {}";
+    schedules_delete(name) = "schedules delete {}";
+
+    breakers_list(state) = "breakers list --state={}";
+    breakers_show(service) = "breakers show {}";
+    breakers_reset(service) = "breakers reset {}";
+    breakers_auto(service) = "breakers auto {}";
+
+    transactions_list(status, participant, stuck) = "transactions list --status={} --participant={} --stuck?";
+    transactions_stuck() = "transactions list --stuck";
+    transactions_show(id) = "transactions show {}";
+    transactions_commit(id) = "transactions commit {}";
+    transactions_rollback(id) = "transactions rollback {}";
+    transactions_resolve(id, branch, note) = "transactions resolve {} {} --note={}";
+    transactions_resume() = "transactions resume";
+
+    sagas_list(status) = "sagas list --status={}";
+    sagas_get(id) = "sagas get {}";
+    sagas_retry(id) = "sagas retry {}";
+    sagas_abort(id) = "sagas abort {}";
+    sagas_resolve(id, step, outcome, note) = "sagas resolve {} --step={} --outcome={} --note={}";
+
+    cluster_status() = "cluster status";
+    cluster_drain(node) = "cluster drain {}";
+    cluster_undrain(node) = "cluster undrain {}";
+    cluster_resume() = "cluster resume";
+    cluster_finish_upgrade() = "cluster upgrade --finish";
+}
+
+/// The pattern of [`messages_send`].
+pub const SEND_PATTERN: &str = "messages send --keep-reply? --sender={} --target={} --type={} --ordering-key={} --priority={} --metadata={} --content={}";
+
+/// Stands for an address that only the reader knows. `services register` refuses it.
+pub const ADDRESS_PLACEHOLDER: &str = "URL";
+
+/// The command that sends `content` in place of that of a message.
+#[must_use]
+pub fn messages_send(message: &MessageView<'_>, content: &str) -> String {
+    let values = [
+        if message.keep_reply { "true".to_owned() } else { String::new() },
+        message.sender_service.to_string(),
+        message.target_service.to_string(),
+        message.message_type.to_string(),
+        message.ordering_key.as_deref().unwrap_or_default().to_owned(),
+        message.priority.to_string(),
+        message.metadata.as_deref().map(|json| compact(json.get())).unwrap_or_default(),
+        content.to_owned(),
+    ];
+    render(SEND_PATTERN, &values)
+}
+
+/// Fills a pattern with values, in their order. `{}` is an argument, `--name={}` an option, and `--name?` a flag. An option or a
+/// flag is left out if its value is empty or missing.
+#[must_use]
+pub fn render(pattern: &str, values: &[String]) -> String {
+    let mut values = values.iter();
+    let mut next = || values.next().map(String::as_str).filter(|value| !value.is_empty());
+    let words = pattern.split(' ').filter_map(|word| {
+        if word == "{}" {
+            Some(quote(next().unwrap_or_default()))
+        } else if let Some(option) = word.strip_suffix("={}") {
+            // After a space, a leading dash would begin another option. The console puts any text in place of ‹name›.
+            next().map(|value| {
+                format!("{option}{}{}", if value.starts_with(['-', '‹']) { '=' } else { ' ' }, quote(value))
+            })
+        } else if let Some(flag) = word.strip_suffix('?') {
+            next().map(|_| flag.to_owned())
+        } else {
+            Some(word.to_owned())
+        }
+    });
+    format!("message-hub {}", words.collect::<Vec<_>>().join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_quoted_and_empty_options_are_left_out() {
+        assert_eq!(services_get("a;b"), "message-hub services get 'a;b'");
+        assert_eq!(services_list("", "-x y"), "message-hub services list --tag='-x y'");
+        assert_eq!(
+            transactions_list("", "bank", "true"),
+            "message-hub transactions list --participant bank --stuck"
+        );
+    }
+}
