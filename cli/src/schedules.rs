@@ -7,7 +7,6 @@ use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::schedule::MAX_INTERVAL_S;
 use message_hub_client::{Answer, Call, Client, Error, MessageInput};
 use serde::Serialize;
-use serde_json::Value;
 
 use super::arg_parsers::json_text;
 use super::args::ClientArgs;

@@ -95,10 +95,13 @@ function update(html) {
     if (next === null || isBusy(part)) continue;
     showTimes(next);
     correctOrigins(next);
+    fillAll(next);
     if (withoutKeys(next) === withoutKeys(part)) continue;
     const focused = reachable(part).indexOf(/** @type {HTMLElement} */ (document.activeElement));
+    const scrolled = part.querySelector(".map")?.scrollLeft ?? 0;
     part.replaceChildren(...next.childNodes);
-    if (focused >= 0) reachable(part)[focused]?.focus();
+    part.querySelector(".map")?.scrollTo(scrolled, 0);
+    if (focused >= 0) reachable(part)[focused]?.focus({ preventScroll: true });
   }
 }
 
@@ -189,25 +192,30 @@ document.addEventListener("submit", (event) => {
 addEventListener("pageshow", () => sent.clear());
 
 /**
- * Puts what stands in the fields of a sheet into its commands. They have ‹name› in single quotes, and some in JSON, too.
+ * Puts what stands in the fields of a sheet into its commands. They have ‹name› in single quotes, and some in JSON, too. A
+ * command with an empty field cannot be copied.
  * @param {Element} sheet
  */
 function fill(sheet) {
-  const quoted = (/** @type {string} */ text) => text.replaceAll("'", "'\\''");
+  const field = sheet.querySelector("[data-fill]");
+  if (!(field instanceof HTMLInputElement || field instanceof HTMLTextAreaElement)) return;
+  const mark = `‹${field.dataset.fill}›`;
   for (const button of sheet.querySelectorAll("[data-copy]")) {
     const form = button.getAttribute("data-form") ?? button.getAttribute("data-copy") ?? "";
-    let text = form;
-    for (const field of sheet.querySelectorAll("[data-fill]")) {
-      if (!(field instanceof HTMLInputElement || field instanceof HTMLTextAreaElement) || !field.value) continue;
-      const mark = `‹${field.dataset.fill}›`;
-      text = text
-        .replaceAll(`"${mark}"`, () => quoted(JSON.stringify(field.value)))
-        .replaceAll(mark, () => quoted(field.value));
-    }
+    // The mark comes last: a sender's text before it may look the same.
+    const start = form.lastIndexOf(mark);
+    const value = form[start - 1] === '"' ? JSON.stringify(field.value).slice(1, -1) : field.value;
+    const text = form.slice(0, start) + (value.replaceAll("'", "'\\''") || mark) + form.slice(start + mark.length);
+    button.toggleAttribute("disabled", !field.value.trim());
     button.setAttribute("data-form", form);
     button.setAttribute("data-copy", text);
     if (button.previousElementSibling) button.previousElementSibling.textContent = text;
   }
+}
+
+/** @param {ParentNode} part */
+function fillAll(part) {
+  for (const sheet of part.querySelectorAll(".sheet")) fill(sheet);
 }
 
 document.addEventListener("input", (event) => {
@@ -234,6 +242,6 @@ document.addEventListener("visibilitychange", refresh);
 document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
 showTimes(document);
 correctOrigins(document);
-for (const sheet of document.querySelectorAll(".sheet:has([data-fill])")) fill(sheet);
+fillAll(document);
 setInterval(showTimes, 1000, document);
 setTimeout(follow, REFRESH_MS);

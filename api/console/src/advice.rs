@@ -1,8 +1,11 @@
 //! Explains a failed attempt to a reader who does not know the hub, and says what to do about it.
 
+use hub_types::consumer::timeout_advice;
 use hub_types::id::NodeId;
 use hub_types::message::{MessageStatus, MessageView};
 use serde::Serialize;
+
+use crate::filters::duration;
 
 /// What helps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -47,12 +50,17 @@ pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
     // The hub does not try dead letters again.
     let end = match (cure, message.status == MessageStatus::DeadLetter) {
         (Remedy::Content, _) => "",
-        (_, true) => " Then send the message again.",
-        (_, false) => " The hub tries again by itself.",
+        (_, true) => " Then replay the message.",
+        (_, false) => " The hub retries by itself.",
+    };
+    let limit = if last.error_class.as_deref() == Some("timeout") {
+        format!(" The attempt ended after {}, and {}.", duration(last.duration_ms.into()), timeout_advice())
+    } else {
+        String::new()
     };
     Some(Advice {
         cause: format!("{target} {cause}{status}"),
-        step: format!("{step}{end}"),
+        step: format!("{step}{limit}{end}"),
         cure,
         instance: last.instance.clone(),
     })
@@ -135,7 +143,12 @@ fn diagnose_error_class(class: &str) -> Option<Diagnosis> {
             "Register another address, or allow this one in the hub's settings.",
             Remedy::Address,
         ),
-        "timeout" | "broken" | "lease_expired" => (
+        "timeout" => (
+            "did not answer within its timeout",
+            "The service may still be working on the message.",
+            Remedy::Service,
+        ),
+        "broken" | "lease_expired" => (
             "got the message but did not say whether it worked",
             "Check why the service does not answer, and that it ignores a message whose id it has already seen.",
             Remedy::Service,
@@ -189,11 +202,11 @@ mod tests {
         };
         assert_eq!(
             step("dead_letter", 503),
-            "Wait until it has less to do, or give it more room. Then send the message again."
+            "Wait until it has less to do, or give it more room. Then replay the message."
         );
         assert_eq!(
             step("retrying", 503),
-            "Wait until it has less to do, or give it more room. The hub tries again by itself."
+            "Wait until it has less to do, or give it more room. The hub retries by itself."
         );
         assert!(step("dead_letter", 422).ends_with("The same content would be refused again."));
     }

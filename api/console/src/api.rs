@@ -6,6 +6,7 @@ use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use hub_types::raw_json::parse_response;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -35,7 +36,7 @@ impl Problem {
 pub(crate) struct ApiResponse {
     /// Its headers.
     pub(crate) headers: HeaderMap,
-    /// Its body; null if it has none.
+    /// Its body, in which users' JSON is text; null if it has none.
     pub(crate) body: Value,
     /// Its body as it was sent.
     pub(crate) text: Bytes,
@@ -97,7 +98,11 @@ pub(crate) async fn call(
     let (parts, body) = response.into_parts();
     let broken = |_| Problem::new(StatusCode::BAD_GATEWAY, "The answer broke off", "try again");
     let text = body.collect().await.map_err(broken)?.to_bytes();
-    let body = serde_json::from_slice(&text).unwrap_or(Value::Null);
+    let body = if text.is_empty() {
+        Value::Null
+    } else {
+        parse_response(&text).map_err(|error| Problem::unreadable(&error))?
+    };
     if parts.status.is_success() {
         Ok(ApiResponse { headers: parts.headers, body, text })
     } else {

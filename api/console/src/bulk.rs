@@ -1,19 +1,57 @@
-//! A job for a whole group of dead letters, as a call of the API and as a command.
+//! Groups of dead letters, and the job for a whole group.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use minijinja::Value;
-use serde_json::{Map, Value as Json, json};
+use futures::future::try_join_all;
+use hub_types::time::Timestamp;
+use serde_json::{Value as Json, json};
 
-use crate::shell::quoted;
+use crate::api::Problem;
+use crate::request::PageRequest;
 
-fn text(group: &Value, name: &str) -> Option<String> {
-    group.get_attr(name).ok()?.as_str().map(str::to_owned)
+/// How many groups a page shows.
+const MAX_GROUPS: usize = 25;
+
+/// The largest groups for this query, each with the `job_filter` for it and the target's `response` to its example; null if the
+/// person may not see them. `omitted` counts the other groups.
+pub(crate) async fn groups(request: &PageRequest, query: &str) -> Result<Json, Problem> {
+    let mut groups = request.get_optional(&format!("/api/v1/dead-letters/groups?{query}")).await?;
+    mark_disjoint(&mut groups);
+    let Some(items) = groups.get_mut("items").and_then(Json::as_array_mut) else { return Ok(groups) };
+    let omitted = items.len().saturating_sub(MAX_GROUPS);
+    items.truncate(MAX_GROUPS);
+    try_join_all(items.iter_mut().map(|group| complete(request, group))).await?;
+    groups["omitted"] = omitted.into();
+    Ok(groups)
+}
+
+async fn complete(request: &PageRequest, group: &mut Json) -> Result<(), Problem> {
+    let path =
+        format!("/api/v1/messages/{}?consistency=stale", group["example"].as_str().unwrap_or_default());
+    let example = request.get_optional(&path).await?;
+    group["response"] = example["attempts"]
+        .as_array()
+        .and_then(|attempts| attempts.last())
+        .map(|last| last["response"].clone())
+        .into();
+    group["job_filter"] = job_filter(group).map_err(|error| Problem::unreadable(&error))?;
+    Ok(())
+}
+
+/// The filter of a job that takes the group as it is shown, and nothing that dies later.
+fn job_filter(group: &Json) -> Result<Json, serde_json::Error> {
+    let newest: Timestamp = serde_json::from_value(group["newest"].clone())?;
+    let mut filter = json!({"service": group["service"], "reason": group["reason"], "died_before": newest.plus(Duration::from_millis(1))});
+    if let Some(error) = group["error_message"].as_str() {
+        filter["error_contains"] = error.into();
+    }
+    Ok(filter)
 }
 
 /// Adds `alone` to each group: whether a job for it takes no dead letters of another group. A job takes all those of the
 /// same service and reason whose error contains the group's. So for a group without an error text, it takes them all.
-pub(crate) fn mark_disjoint(groups: &mut Json) {
+fn mark_disjoint(groups: &mut Json) {
     let Some(items) = groups.get_mut("items").and_then(Json::as_array_mut) else { return };
     let cause = |group: &Json| (group["service"].to_string(), group["reason"].to_string());
     let error = |group: &Json| group["error_message"].as_str().unwrap_or_default().to_lowercase();
@@ -29,52 +67,15 @@ pub(crate) fn mark_disjoint(groups: &mut Json) {
     }
 }
 
-/// The body for `POST /dead-letters/jobs`.
-pub(crate) fn job_body(action: &str, group: &Value) -> String {
-    let names = [("service", "service"), ("reason", "reason"), ("error_contains", "error_message")];
-    let filter: Map<_, _> = names
-        .iter()
-        .filter_map(|(name, from)| Some(((*name).to_owned(), text(group, from)?.into())))
-        .collect();
-    json!({"action": action, "filter": filter}).to_string()
-}
-
-/// The command.
-pub(crate) fn command(action: &str, group: &Value) -> String {
-    let flag = |name: &str, from: &str| {
-        text(group, from).map(|value| format!(" --{name} {}", quoted(&value))).unwrap_or_default()
-    };
-    format!(
-        "message-hub dead-letters {action}{}{}{}",
-        flag("service", "service"),
-        flag("dead-reason", "reason"),
-        flag("error", "error_message")
-    )
-}
-
 #[cfg(test)]
 mod tests {
-    use minijinja::context;
-
     use super::*;
 
     #[test]
-    fn a_group_is_named_in_both_forms() {
-        let group =
-            context! { service => "orders", reason => "exhausted", error_message => "it's \"broken\"" };
-        assert_eq!(
-            job_body("replay", &group),
-            r#"{"action":"replay","filter":{"error_contains":"it's \"broken\"","reason":"exhausted","service":"orders"}}"#
-        );
-        assert_eq!(
-            command("replay", &group),
-            r#"message-hub dead-letters replay --service orders --dead-reason exhausted --error 'it'\''s "broken"'"#
-        );
-        let group = context! { service => "orders", reason => "no_target", error_message => () };
-        assert_eq!(
-            command("discard", &group),
-            "message-hub dead-letters discard --service orders --dead-reason no_target"
-        );
+    fn the_job_for_a_group_ends_with_its_newest_dead_letter() {
+        let group = json!({"service": "orders", "reason": "exhausted", "error_message": "e", "newest": "2026-11-23T08:55:00Z"});
+        let expected = json!({"service": "orders", "reason": "exhausted", "error_contains": "e", "died_before": "2026-11-23T08:55:00.001Z"});
+        assert_eq!(job_filter(&group).unwrap(), expected);
     }
 
     #[test]

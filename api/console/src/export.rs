@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::Value as Json;
 
 use crate::api::Problem;
+use crate::filters::correlation_id;
 use crate::page::problem_page;
 use crate::pages::{audit, dead_letters, messages};
 use crate::request::PageRequest;
@@ -37,7 +38,7 @@ pub(crate) async fn messages(State(console): State<Arc<Console>>, parts: Parts) 
     let request = PageRequest::new(&console, &parts);
     let since = messages::since(request.query());
     let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
-    let query = request.query().select(&messages::FILTER.map(|(name, _)| name), &extra);
+    let query = request.query().select(&messages::FILTER, &extra);
     csv_response(&request, "messages", &format!("/api/v1/messages?{query}"), &MESSAGE_COLUMNS).await
 }
 
@@ -94,8 +95,9 @@ async fn fetch_rows(
 }
 
 fn cells(row: &Json, columns: &[&str]) -> Vec<String> {
-    let cell = |column: &&str| {
-        row.pointer(&format!("/{}", column.replace('.', "/"))).map(escape_cell).unwrap_or_default()
+    let cell = |column: &&str| match *column {
+        "metadata.correlation_id" => escape_cell(&correlation_id(row["metadata"].as_str()).into()),
+        column => escape_cell(&row[column]),
     };
     columns.iter().map(cell).collect()
 }
@@ -118,7 +120,12 @@ fn escape_cell(value: &Json) -> String {
         Json::Number(number) => return number.to_string(),
         other => other.to_string(),
     };
-    if text.starts_with(['=', '+', '-', '@', '\t', '\r']) { format!("'{text}") } else { text }
+    // A spreadsheet that expects another separator begins a cell after each of these, whatever the quotes.
+    let guard = |part: &str| {
+        let is_formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
+        if is_formula { format!("'{part}") } else { part.to_owned() }
+    };
+    text.split_inclusive([';', '\t', '\r', '\n']).map(guard).collect()
 }
 
 #[cfg(test)]
@@ -129,9 +136,10 @@ mod tests {
 
     #[test]
     fn text_stays_text() {
-        let columns = ["a", "b.c", "n"];
-        let rows = [json!({"a": "=1+1", "b": {"c": "x,\"y\"\nz"}, "n": -5}), json!({"a": "-2"})];
+        let columns = ["a", "b", "n"];
+        let rows =
+            [json!({"a": "=1+1", "b": "x,\"y\"\nz", "n": -5}), json!({"a": "-2", "b": "a;=1+1\t @b;c"})];
         let text = String::from_utf8(to_csv(&rows.map(|row| cells(&row, &columns)), &columns)).unwrap();
-        assert_eq!(text, "\u{feff}a,b.c,n\n'=1+1,\"x,\"\"y\"\"\nz\",-5\n'-2,,\n");
+        assert_eq!(text, "\u{feff}a,b,n\n'=1+1,\"x,\"\"y\"\"\nz\",-5\n'-2,a;'=1+1\t' @b;c,\n");
     }
 }

@@ -48,11 +48,65 @@ fn relative_time(seconds: i64) -> String {
 
 /// Milliseconds.
 pub(crate) fn millis(value: &Value) -> String {
-    match value.as_i64() {
-        Some(ms) if ms < 1_000 => format!("{ms} ms"),
-        Some(ms) => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
-        None => "–".to_owned(),
+    f64::try_from(value.clone()).map_or_else(|_| "–".to_owned(), duration)
+}
+
+/// Milliseconds in the unit that suits them.
+pub(crate) fn duration(ms: f64) -> String {
+    let (size, unit) = match ms {
+        ..1_000.0 => (1.0, "ms"),
+        ..100_000.0 => (1_000.0, "s"),
+        ..6_000_000.0 => (60_000.0, "min"),
+        ..172_800_000.0 => (3_600_000.0, "h"),
+        _ => (86_400_000.0, "days"),
+    };
+    format!("{} {unit}", figure(ms / size))
+}
+
+/// Milliseconds from one time to another, or until now.
+pub(crate) fn elapsed(start: Option<&str>, end: Option<&str>) -> Option<i64> {
+    let end = end.map_or_else(|| Ok(Timestamp::now()), str::parse).ok()?;
+    Some((end.as_millisecond() - start?.parse::<Timestamp>().ok()?.as_millisecond()).max(0))
+}
+
+/// A measured number, with decimals only if it is small.
+pub(crate) fn figure(number: f64) -> String {
+    match number {
+        ..0.5 => ((number * 100.0).round() / 100.0).to_string(),
+        ..10.0 => ((number * 10.0).round() / 10.0).to_string(),
+        _ => count(&Value::from(number.round() as i64)),
     }
+}
+
+/// A rate, in the first unit in which it is at least one.
+pub(crate) fn rate(per_second: f64) -> String {
+    let units = [(1.0, "s"), (60.0, "min"), (3_600.0, "h"), (86_400.0, "day")];
+    let unit = units.into_iter().find(|(seconds, _)| per_second * seconds >= 1.0);
+    unit.map_or_else(
+        || "idle".to_owned(),
+        |(seconds, unit)| format!("{}/{unit}", figure(per_second * seconds)),
+    )
+}
+
+/// A ratio from 0 to 1.
+pub(crate) fn percent(ratio: Option<f64>) -> String {
+    ratio.map_or_else(|| "–".to_owned(), |ratio| format!("{} %", figure(ratio * 100.0)))
+}
+
+/// The start of a text that may be long.
+pub(crate) fn shorten(text: &str, max_chars: usize) -> String {
+    text.char_indices()
+        .nth(max_chars)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// The correlation id in the JSON text of a message's metadata.
+pub(crate) fn correlation_id(metadata: Option<&str>) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Metadata {
+        correlation_id: Option<String>,
+    }
+    serde_json::from_str::<Metadata>(metadata?).ok()?.correlation_id
 }
 
 /// A number with commas between the thousands.
@@ -108,7 +162,7 @@ mod tests {
             assert_eq!(bytes(&Value::from(size)), text);
         }
         assert_eq!(millis(&Value::from(41)), "41 ms");
-        assert_eq!(millis(&Value::from(1_250)), "1.2 s");
+        assert_eq!(millis(&Value::from(1_240)), "1.2 s");
         assert_eq!(count(&Value::UNDEFINED), "–");
     }
 

@@ -6,20 +6,24 @@ mod advice;
 mod api;
 mod assets;
 mod bulk;
+mod chart;
+mod commands;
 mod cookies;
 mod correction;
 mod export;
 mod filters;
+mod map;
 mod page;
 mod pages;
 mod permissions;
-mod pretty;
+
 mod query;
 mod random;
 mod request;
-mod shell;
+
 mod sign_in;
 mod state;
+mod stats;
 mod templates;
 #[cfg(test)]
 mod tests;

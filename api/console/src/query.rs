@@ -18,6 +18,11 @@ impl Params {
         values.find(|value| !value.is_empty())
     }
 
+    /// The same, or an empty text.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.get(name).unwrap_or_default()
+    }
+
     /// All values of this name that are more than blanks.
     pub(crate) fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0

@@ -123,9 +123,14 @@ impl PageRequest {
 
     /// Reads something that the page can do without: null if the person may not see it, or if it does not exist.
     pub(crate) async fn get_optional(&self, path: &str) -> Result<Value, Problem> {
-        match self.get(path).await {
-            Err(problem) if matches!(problem.status.as_u16(), 403 | 404) => Ok(Value::Null),
-            response => response,
+        Ok(self.get_optional_response(path).await?.map(|response| response.body).unwrap_or_default())
+    }
+
+    /// The same with the whole response.
+    pub(crate) async fn get_optional_response(&self, path: &str) -> Result<Option<ApiResponse>, Problem> {
+        match self.get_response(path).await {
+            Err(problem) if matches!(problem.status.as_u16(), 403 | 404) => Ok(None),
+            response => response.map(Some),
         }
     }
 

@@ -1,8 +1,8 @@
 //! The templates and their functions. Every value is escaped.
 
-use minijinja::{Environment, State, UndefinedBehavior, Value};
+use minijinja::{Environment, Error, ErrorKind, State, UndefinedBehavior, Value};
 
-use crate::{bulk, filters, permissions, random, shell};
+use crate::{chart, commands, filters, permissions, random};
 
 macro_rules! files {
     ($($name:literal),+ $(,)?) => { &[$(($name, include_str!(concat!("../templates/", $name)))),+] };
@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = files![
     "services.html",
     "sign_in.html",
     "topics.html",
+    "traffic.html",
     "transaction.html",
     "transactions.html",
 ];
@@ -49,11 +50,18 @@ pub(crate) fn load() -> Environment<'static> {
     templates.add_filter("sentence", |value: String, name: Option<String>| {
         filters::sentence(&value, name.as_deref())
     });
-    templates.add_filter("quoted", |value: String| shell::quoted(&value));
+    templates.add_filter("elapsed", filters::elapsed);
+    templates.add_filter("rate", filters::rate);
+    templates.add_filter("percent", filters::percent);
+    templates.add_filter("shorten", filters::shorten);
+    templates.add_filter("correlation_id", filters::correlation_id);
+    templates.add_filter("pretty", hub_types::raw_json::pretty);
+    templates.add_filter("sparkline", |values: Vec<f64>| {
+        chart::sparkline(&values).map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))
+    });
     // For attributes: unlike `tojson`, escaped like all text.
     templates.add_filter("json", |value: Value| serde_json::to_string(&value).unwrap_or_default());
-    templates.add_function("order", |action: &str, group: Value| bulk::job_body(action, &group));
-    templates.add_function("bulk", |action: &str, group: Value| bulk::command(action, &group));
+    templates.add_global("cli", commands::template_functions());
     templates.add_function("form_key", random::form_key);
     templates.add_function("curl", curl);
     templates.add_function("command_line", command_line);
@@ -79,12 +87,12 @@ fn caller(state: &State<'_, '_>, what: &str) -> Option<Value> {
 /// `curl(method, path, body)`: the call with `curl`.
 fn curl(state: &State<'_, '_>, method: &str, path: &str, body: Option<&str>) -> String {
     let with_token = caller(state, "needs_token").is_some_and(|needs| needs.is_true());
-    shell::curl(&text(state, "origin"), with_token, method, path, body.unwrap_or_default())
+    commands::curl(&text(state, "origin"), with_token, method, path, body.unwrap_or_default())
 }
 
 /// `command_line(command)`: the command for this node.
 fn command_line(state: &State<'_, '_>, command: &str) -> String {
-    shell::command(&text(state, "origin"), command)
+    commands::command(&text(state, "origin"), command)
 }
 
 /// `may(scopes)`: whether the person has one of these space-separated scopes.

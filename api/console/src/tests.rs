@@ -186,7 +186,10 @@ fn the_overview_links_only_what_the_token_opens() {
     let links: Vec<&str> =
         content.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(links, ["/ui/cluster", "/ui/services"]);
-    assert!(content.contains("Transactions_stuck") && content.contains("<b>3</b> waiting"), "{content}");
+    assert!(
+        content.contains("Transactions_stuck") && content.contains("<b>3</b> in the backlog"),
+        "{content}"
+    );
 }
 
 #[test]
@@ -236,7 +239,7 @@ fn letters_that_a_service_refused_for_good_are_sent_again_only_after_a_warning()
         let api = api("/api/v1/dead-letters/groups", groups.clone())
             .route("/api/v1/dead-letters", get(|| async { Json(json!({"items": []})) }));
         let text = page(api, path);
-        assert_eq!(text.matches(">Send all again…<").count(), 1, "{text}");
+        assert_eq!(text.matches(">Replay all…<").count(), 1, "{text}");
         assert_eq!(text.matches("orders refused this content for good").count(), 1, "{text}");
     }
 }
@@ -342,19 +345,81 @@ fn an_administrator_decides_about_a_message_whose_transaction_may_be_lost() {
 fn the_checks_of_every_node_are_shown() {
     let check = |status: &str, detail: &str| json!({"status": status, "detail": detail});
     let cluster = json!({"groups": {"control": {"committed_index": 0}}, "nodes": [
-        {"id": 1, "live": true, "troubles": {}},
+        {"id": 1, "live": true, "troubles": {"disk": check("degraded", "1 GiB free")}},
         {"id": 2, "live": true, "troubles": {"disk": check("failing", "2 MiB free")}},
         {"id": 3, "live": true, "troubles": {}},
         {"id": 4, "live": false, "troubles": {"clock": check("degraded", "an hour ahead")}},
     ]});
-    let health = json!({"node_id": 1, "checks": {"disk": check("ok", "9 GiB free")}});
-    let api = api("/api/v1/cluster", cluster).route("/health", get(move || async move { Json(health) }));
-    let text = page(api, "/ui/cluster");
-    let checks: Vec<&str> = text.split("Checks of node ").skip(1).collect();
-    let expected = ["9 GiB free", "2 MiB free", "It reports nothing wrong.", "It does not answer."];
+    let text = page(api("/api/v1/cluster", cluster), "/ui/cluster");
+    let checks: Vec<&str> = text.split("<h2>Node ").skip(1).collect();
+    let expected = ["1 GiB free", "2 MiB free", "All its checks pass.", "It is down"];
     assert_eq!(checks.len(), expected.len(), "{text}");
     for (part, expected) in checks.iter().zip(expected) {
         assert!(part.contains(expected), "{expected}: {part}");
     }
     assert!(!text.contains("an hour ahead"), "{text}");
+}
+
+#[test]
+fn a_response_that_cannot_be_read_is_an_error_and_no_empty_list() {
+    let api = api("/api/v1/other", Value::Null).route("/api/v1/messages", get(|| async { r#"{"items": ["# }));
+    for path in ["/ui/messages", "/ui/messages.csv"] {
+        assert_eq!(
+            respond(api.clone(), Request::get(path).body(Body::empty()).unwrap()).status(),
+            StatusCode::BAD_GATEWAY
+        );
+    }
+}
+
+#[test]
+fn an_invalid_service_name_gets_no_command() {
+    let text = page(api("/api/v1/other", Value::Null), "/ui/services/shop%3Becho%20MARK%3B");
+    assert!(text.contains("No service can have this name") && !text.contains("MARK"), "{text}");
+}
+
+#[test]
+fn equal_attempts_share_a_line_and_a_timeout_leads_to_pull() {
+    let mut slow = message("retrying", "retry");
+    let timeout = |number: u32| {
+        let mut one = attempt(json!({"outcome": "no_answer", "error_class": "timeout"}));
+        one["number"] = number.into();
+        one
+    };
+    slow["attempts"] = json!([
+        attempt(json!({"outcome": "failed", "http_status": 500})),
+        timeout(2),
+        timeout(3),
+        timeout(4)
+    ]);
+    let text = page(api(&format!("/api/v1/messages/{ID}"), slow), &format!("/ui/messages/{ID}"));
+    for expected in ["Attempt 1:", "Attempts 2 to 4:", "at most 300 s", "Hub-Defer"] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+}
+
+#[test]
+fn a_group_that_was_not_counted_to_its_end_says_so() {
+    let group = json!({"service": "orders", "reason": "exhausted", "error_message": "e", "count": 10_000, "example": "1", "newest": "2026-11-23T08:55:00Z"});
+    let api = api("/api/v1/dead-letters/groups", json!({"items": [group], "complete": false})).route(
+        "/api/v1/messages/1",
+        get(|| async { Json(json!({"attempts": [{"response": "out of stock"}]})) }),
+    );
+    let text = page(api, "/ui/services/orders");
+    for expected in ["at least 10,000", "and all older ones", "out of stock"] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+}
+
+#[test]
+fn templates_call_only_commands_that_exist() {
+    let templates = crate::templates::load();
+    let mut names = BTreeSet::new();
+    for (_, template) in templates.templates() {
+        names.extend(
+            template.source().split("cli.").skip(1).map(|rest| rest.split('(').next().unwrap().to_owned()),
+        );
+    }
+    assert!(names.len() > 20, "{names:?}");
+    names.retain(|name| hub_types::command::PATTERNS.iter().all(|(known, _)| known != name));
+    assert!(names.is_empty(), "{names:?}");
 }

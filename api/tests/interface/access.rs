@@ -143,7 +143,7 @@ async fn while_a_key_is_changed_both_are_good() {
 async fn scopes() {
     let harness = Harness::new();
     let name = "/api/v1/services/shop";
-    let calls: [(Call, &[Scope]); 23] = [
+    let calls: [(Call, &[Scope]); 25] = [
         (Call::post(MESSAGES).text("{}"), &[Scope::MessagesSend, Scope::MessagesAdmin]),
         (Call::post("/api/v1/messages/batch").text("{}"), &[Scope::MessagesSend, Scope::MessagesAdmin]),
         (Call::get(MESSAGES), &[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin]),

@@ -62,7 +62,7 @@ async fn a_message_behind_names_the_command_that_lists_its_key() {
     assert_eq!(shown["waiting_for"]["reason"], "ordering_key");
     assert_eq!(
         shown["waiting_for"]["action"],
-        r"message-hub messages list --target stock --ordering-key='Ada'\''s $HOME'"
+        r"message-hub messages list --target stock --ordering-key 'Ada'\''s $HOME'"
     );
 }
 

@@ -184,7 +184,8 @@ mod tests {
         assert_eq!(JobKind::Messages.count(0, false), "0 messages");
         assert_eq!(JobKind::DeadLetters.count(10_000, true), "more than 10000 dead letters");
         let describe = |matched, more| {
-            Preview { matched, more, newest: Vec::new() }.describe(JobKind::DeadLetters, ["matches", "match"])
+            Preview { excluded: Vec::new(), cutoff: None, matched, more, newest: Vec::new() }
+                .describe(JobKind::DeadLetters, ["matches", "match"])
         };
         assert_eq!(describe(1, false), "1 dead letter matches");
         assert_eq!(describe(2, false), "2 dead letters match");

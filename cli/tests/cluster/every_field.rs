@@ -183,13 +183,17 @@ async fn back_up_deliver_and_resend(request: fn(Timestamp) -> MessageInput) -> a
     http.wait_delivered(&node.url, &id).await?;
     ensure_fields("delivered", receiver.received().first().context("no delivery")?, &expected.delivered)?;
 
-    // A job builds the new message in the node.
-    shell("message-hub messages resend --service target --yes", &node.url).await?;
+    // A job builds the new message in the node. It takes one with an ordering key only by its id.
+    let job = json!({"action": "resend", "filter": {"ids": [id]}});
+    let (status, job) = http.post(&format!("{}/api/v1/messages/jobs", node.url), job).await?;
+    ensure!(status == StatusCode::ACCEPTED, "{status}: {job}");
+    let mut with_expiry = expected.resent.clone();
+    with_expiry["expires_at"] = json!(request.expires_at);
     let by_job = until("resent by the job", || async {
         let delivery = receiver.received().into_iter().find(|delivery| delivery["id"] != id);
         id_of(&delivery.context("no delivery")?)
     });
-    ensure_fields("resent by a job", &read(&http, &node.url, &by_job.await?).await?, &expected.resent)?;
+    ensure_fields("resent by a job", &read(&http, &node.url, &by_job.await?).await?, &with_expiry)?;
 
     // For a single message, the command line builds it.
     let output = shell(&format!("message-hub messages resend {id} -o json"), &node.url).await?;
@@ -204,13 +208,12 @@ fn correction_form_body(page: &str) -> Option<String> {
     let (_, form) = page.split_once(r#"id="correct-form""#)?;
     let (_, body) = form.split_once(r#"name="body" value=""#)?;
     let (body, _) = body.split_once('"')?;
+    let (_, field) = form.split_once("<textarea")?;
+    let (content, _) = field.split_once('>')?.1.split_once("</textarea>")?;
+    let body = format!(r#"{},"content":{content}}}"#, body.strip_suffix('}')?);
     let entities =
         [("&quot;", "\""), ("&#x27;", "'"), ("&#x2f;", "/"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
-    Some(
-        entities
-            .into_iter()
-            .fold(body.to_owned(), |text, (entity, character)| text.replace(entity, character)),
-    )
+    Some(entities.into_iter().fold(body, |text, (entity, character)| text.replace(entity, character)))
 }
 
 #[tokio::test(flavor = "multi_thread")]

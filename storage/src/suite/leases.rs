@@ -81,6 +81,7 @@ pub(super) async fn a_taken_message_is_leased_to_one_consumer_until_its_ack(harn
         "cancelled"
     );
     let leased = Summary {
+        sender: harness.get(id).await?.message.sender,
         target: service("puller")?,
         created_at: harness.now(),
         status: Status::Delivering,

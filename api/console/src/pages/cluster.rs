@@ -1,6 +1,7 @@
 //! The nodes: their health, and which of them may be stopped.
 
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
+use hub_types::command;
 use minijinja::{Value, context};
 
 use crate::api::Problem;
@@ -13,18 +14,19 @@ pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
     let nodes = cluster["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
     let paths: Vec<String> =
         nodes.iter().map(|node| format!("/api/v1/cluster/quorum?without={}", node["id"])).collect();
-    let stops = try_join_all(paths.iter().map(|path| request.get_optional(path))).await?;
+    let stops = try_join_all(paths.iter().map(|path| request.get_optional(path)));
+    let (stops, stats) = try_join(stops, request.get_optional("/api/v1/stats")).await?;
     let nodes: Vec<Value> = nodes
         .iter()
         .zip(stops)
         .map(|(node, stop)| context! { stop => Value::from_serialize(stop), ..Value::from_serialize(node) })
         .collect();
-    let health = request.get("/health").await?;
+    let reports = Value::from_serialize(&stats["coverage"]["nodes"]);
     Ok(Page {
         template: "cluster.html",
         title: "Cluster".to_owned(),
-        data: context! { nodes, health => Value::from_serialize(health), cluster => Value::from_serialize(&cluster) },
+        data: context! { nodes, reports, cluster => Value::from_serialize(&cluster) },
         api_path: "/api/v1/cluster".to_owned(),
-        command: "message-hub cluster status".to_owned(),
+        command: command::cluster_status(),
     })
 }

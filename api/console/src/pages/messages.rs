@@ -1,49 +1,36 @@
 //! Find messages, and see what became of one.
 
 use futures::try_join;
-use hub_types::message::MessageView;
+use hub_types::command;
+use hub_types::message::{AttemptView, MessageView};
 use jiff::{SignedDuration, Timestamp};
 use minijinja::{Value, context};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
-use serde_json::value::RawValue;
 
 use super::list as listed;
 use crate::advice::advise;
 use crate::api::Problem;
 use crate::correction::correction;
 use crate::page::Page;
-use crate::pretty::pretty;
+
 use crate::query::Params;
 use crate::request::PageRequest;
-use crate::shell::quoted;
 
-/// The parameters of the API that the page offers, with the flags of the command line.
-pub(crate) const FILTER: [(&str, &str); 6] = [
-    ("status", "--status"),
-    ("target_service", "--target"),
-    ("sender_service", "--sender"),
-    ("message_type", "--type"),
-    ("correlation_id", "--correlation-id"),
-    ("ordering_key", "--ordering-key"),
-];
+/// The parameters of the API that the page offers.
+pub(crate) const FILTER: [&str; 6] =
+    ["status", "target_service", "sender_service", "message_type", "correlation_id", "ordering_key"];
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
-    let names = FILTER.map(|(name, _)| name);
     let since = since(request.query());
     let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
     let (page, _) =
-        listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &names, &extra).await?;
-    let flags = FILTER
-        .iter()
-        .filter_map(|(name, flag)| Some(format!(" {flag} {}", quoted(request.query().get(name)?))));
-    let age = request
-        .query()
-        .get("since")
-        .filter(|_| since.is_some())
-        .map(|age| format!(" --since {}", quoted(age)));
-    let command = format!("message-hub messages list{}", flags.chain(age).collect::<String>());
+        listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &FILTER, &extra).await?;
+    let [status, target, sender, message_type, correlation_id, key] =
+        FILTER.map(|name| request.query().text(name));
+    let age = if since.is_some() { request.query().text("since") } else { "" };
+    let command = command::messages_list(status, target, sender, message_type, correlation_id, key, age);
     Ok(Page { command, ..page })
 }
 
@@ -71,7 +58,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     let response = request.get_response(&api_path).await?;
     let message: MessageView<'_> = response.parse()?;
     let correction = correction(&message).map_err(|error| Problem::unreadable(&error))?;
-    let text = |json: &RawValue| Some(pretty(json.get())).filter(|text| text != "{}" && text != "null");
+
     let target = &message.target_service;
     let service = format!("/api/v1/services/{}", path_segment(target));
     let audit = format!("/api/v1/audit?target={}", path_segment(&id));
@@ -92,17 +79,25 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
         title: format!("Message {id}"),
         data: context! {
             message => Value::from_serialize(&response.body),
-            content => text(&message.content),
-            metadata => message.metadata.as_deref().and_then(text),
+            attempt_runs => attempt_runs(message.attempts.as_deref().unwrap_or_default()),
             advice => advise(&message),
             correction,
             audit => Value::from_serialize(&audit["items"]),
             service => Value::from_serialize(service),
             breaker => Value::from_serialize(breaker),
         },
-        command: format!("message-hub messages get {}", quoted(&id)),
+        command: command::messages_get(message.id),
         api_path,
     })
+}
+
+/// The attempts, with those together that follow each other and ended alike.
+fn attempt_runs(attempts: &[AttemptView]) -> Vec<&[AttemptView]> {
+    let is_alike = |one: &AttemptView, next: &AttemptView| {
+        (&one.outcome, one.http_status, &one.error_class, &one.response)
+            == (&next.outcome, next.http_status, &next.error_class, &next.response)
+    };
+    attempts.chunk_by(is_alike).collect()
 }
 
 /// Text as one part of a path.

@@ -1,62 +1,85 @@
 //! The services: which of them are healthy, and everything about one.
 
+use std::collections::BTreeSet;
+
 use axum::http::StatusCode;
 use futures::try_join;
+use hub_types::command;
+use hub_types::id::ServiceName;
 use hub_types::message::MessageView;
+use hub_types::raw_json::pretty;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
 use super::list as listed;
 use super::messages::path_segment;
 use crate::advice::advise;
-use crate::api::Problem;
-use crate::bulk;
+use crate::api::{ApiResponse, Problem};
 use crate::page::Page;
 use crate::request::PageRequest;
-use crate::shell::quoted;
+use crate::{bulk, stats};
 
 /// How many changes of its circuit breaker the page of a service lists.
 const MAX_BREAKER_CHANGES: usize = 10;
+/// How many ordering keys it lists.
+const MAX_KEYS: usize = 10;
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
-    let names = ["status", "tag"];
-    let (page, _) =
-        listed(&request, ("services.html", "Services"), "/api/v1/services/health", &names, &[]).await?;
-    let flags =
-        names.iter().filter_map(|name| Some(format!(" --{name} {}", quoted(request.query().get(name)?))));
-    let command = format!("message-hub services list{}", flags.collect::<String>());
-    Ok(Page { command, ..page })
+    let names = ["status", "tag", "range", "sort"];
+    let (page, response) =
+        listed(&request, ("services.html", "Services"), "/api/v1/stats/services", &names, &[]).await?;
+    let query = request.query();
+    let unsorted = query.select(&["status", "tag", "range"], &[]);
+    let data = context! { unsorted, coverage => Value::from_serialize(&response["coverage"]), ..page.data };
+    Ok(Page { data, command: command::services_list(query.text("status"), query.text("tag")), ..page })
 }
 
 /// One service or topic. It may get messages although it is not registered.
 pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     let name = request.last_segment();
+    if let Err(error) = name.parse::<ServiceName>() {
+        return Err(Problem::new(
+            StatusCode::NOT_FOUND,
+            "No service can have this name",
+            &format!("the name {error}"),
+        ));
+    }
     let part = path_segment(&name);
     let api_path = format!("/api/v1/services/{part}");
     let health = format!("{api_path}/health");
     let backlog = format!("{api_path}/backlog");
     let breaker = format!("/api/v1/circuit-breakers/{part}");
     let events = format!("{breaker}/events");
-    let groups = format!("/api/v1/dead-letters/groups?service={part}");
+    let groups = format!("service={part}");
     let recent = format!("/api/v1/messages?target_service={part}&limit=50");
-    let ((service, hidden), health, backlog, breaker, events, mut groups, recent) = try_join!(
+    let ((service, hidden), health, backlog, breaker, events, groups, recent, stats) = try_join!(
         service(&request, &api_path),
         request.get_optional(&health),
         request.get_optional(&backlog),
         request.get_optional(&breaker),
         request.get_optional(&events),
-        request.get_optional(&groups),
-        request.get_optional(&recent)
+        bulk::groups(&request, &groups),
+        request.get_optional(&recent),
+        stats::load(&request, Some(&name))
     )?;
-    bulk::mark_disjoint(&mut groups);
+    let settings = service.as_ref().map(|response| pretty(&String::from_utf8_lossy(&response.text)));
+    let service = service.map(|response| response.body).unwrap_or_default();
+    let keys =
+        if backlog["depth"].as_u64() > Some(0) { waiting_keys(&request, &part).await? } else { Vec::new() };
     let failed = last_failed_message(&request, &recent).await?;
     let topic = if hidden || service["delivery"]["mode"] == "topic" {
         request.get_optional(&format!("/api/v1/topics/{part}")).await?
     } else {
         Json::Null
     };
-    let noun = if topic.is_null() { "services" } else { "topics" };
+    let lags = if topic.is_null() { Value::UNDEFINED } else { super::topics::lags(&request).await? };
+    let command = match (topic.is_null(), service.is_null()) {
+        (false, _) => command::topics_get(&name),
+        (true, false) => command::services_get(&name),
+        (true, true) => String::new(),
+    };
+    let api_path = if command.is_empty() { String::new() } else { api_path };
     Ok(Page {
         template: "service.html",
         title: name.clone(),
@@ -70,24 +93,42 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             changes => Value::from_serialize(changes(&events)),
             groups => Value::from_serialize(groups),
             recent => Value::from_serialize(recent),
-            settings => serde_json::to_string_pretty(&service).ok(),
+            settings,
+            stats,
+            keys,
+            lags,
             advice => failed.as_ref().and_then(advise),
             failed => failed.map(|message| message.id.to_string()),
             name,
             part,
         },
-        command: format!("message-hub {noun} get {}", quoted(&name)),
+        command,
         api_path,
     })
 }
 
-/// The service; null if it is not registered, or if the person may not see it. Then the second value is true.
-async fn service(request: &PageRequest, path: &str) -> Result<(Json, bool), Problem> {
-    match request.get(path).await {
-        Err(problem) if problem.status == StatusCode::FORBIDDEN => Ok((Json::Null, true)),
-        Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok((Json::Null, false)),
-        response => Ok((response?, false)),
+/// The service; `None` if it is not registered, or if the person may not see it. Then the second value is true.
+async fn service(request: &PageRequest, path: &str) -> Result<(Option<ApiResponse>, bool), Problem> {
+    match request.get_response(path).await {
+        Err(problem) if problem.status == StatusCode::FORBIDDEN => Ok((None, true)),
+        Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok((None, false)),
+        response => Ok((Some(response?), false)),
     }
+}
+
+/// One message for each ordering key that waits, among the newest open messages: the head that retries, or one behind a head.
+async fn waiting_keys(request: &PageRequest, target: &str) -> Result<Vec<Json>, Problem> {
+    let [retrying, pending] = ["retrying", "pending"]
+        .map(|status| format!("/api/v1/messages?target_service={target}&status={status}"));
+    let (retrying, pending) = try_join!(request.get_optional(&retrying), request.get_optional(&pending))?;
+    let heads = retrying["items"].as_array().into_iter().flatten();
+    let behind =
+        pending["items"].as_array().into_iter().flatten().filter(|message| message["retry_at"].is_null());
+    let mut keys = BTreeSet::new();
+    let firsts = heads
+        .chain(behind)
+        .filter(|message| message["ordering_key"].as_str().is_some_and(|key| keys.insert(key)));
+    Ok(firsts.take(MAX_KEYS).cloned().collect())
 }
 
 /// The last changes of a circuit breaker, newest first. While a service is down, the hub tries it again and again. Only the last
@@ -115,9 +156,5 @@ async fn last_failed_message(
     let last = recent.find(|message| tried.iter().any(|status| message["status"] == *status));
     let Some(failed) = last.filter(|last| last["status"] != "delivered") else { return Ok(None) };
     let path = format!("/api/v1/messages/{}", failed["id"].as_str().unwrap_or_default());
-    match request.get_response(&path).await {
-        Ok(response) => response.parse().map(Some),
-        Err(problem) if matches!(problem.status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) => Ok(None),
-        Err(problem) => Err(problem),
-    }
+    request.get_optional_response(&path).await?.map(|response| response.parse()).transpose()
 }

@@ -1,5 +1,6 @@
 //! The transactions.
 
+use hub_types::command;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
@@ -8,18 +9,13 @@ use super::messages::path_segment;
 use crate::api::Problem;
 use crate::page::Page;
 use crate::request::PageRequest;
-use crate::shell::quoted;
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let names = ["status", "participant", "stuck"];
     let (page, response) =
         listed(&request, ("transactions.html", "Transactions"), "/api/v1/transactions", &names, &[]).await?;
-    let flag = |name: &str| match (name, request.query().get(name)?) {
-        ("stuck", _) => Some(" --stuck".to_owned()),
-        (name, value) => Some(format!(" --{name} {}", quoted(value))),
-    };
-    let flags: String = names.into_iter().filter_map(flag).collect();
+    let [status, participant, stuck] = names.map(|name| request.query().text(name));
     let pause = &response["pause"];
     let cluster = if pause.is_null() { Json::Null } else { request.get_optional("/api/v1/cluster").await? };
     let data = context! {
@@ -27,7 +23,11 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
         restored => !cluster["standstill"].is_null(),
         ..page.data
     };
-    Ok(Page { data, command: format!("message-hub transactions list{flags}"), ..page })
+    Ok(Page {
+        data,
+        command: command::transactions_list(status, participant, if stuck == "true" { stuck } else { "" }),
+        ..page
+    })
 }
 
 /// One transaction.
@@ -39,7 +39,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
         template: "transaction.html",
         title: format!("Transaction {id}"),
         data: context! { transaction => Value::from_serialize(transaction) },
-        command: format!("message-hub transactions show {}", quoted(&id)),
+        command: command::transactions_show(id),
         api_path,
     })
 }

@@ -2,17 +2,23 @@
 
 use std::fmt::Write;
 
+use hub_types::command::{PATTERNS, render};
+use hub_types::shell::quote;
+use minijinja::Value;
+use minijinja::value::Rest;
+
 /// Where `message-hub` looks for a node unless it is told otherwise.
 const DEFAULT_URL: &str = "http://127.0.0.1:8200";
 
-/// A word, quoted for a shell if necessary.
-pub(crate) fn quoted(text: &str) -> String {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_./:=,@%+".contains(char);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+/// The functions of [`hub_types::command`] for templates, by their names.
+pub(crate) fn template_functions() -> Value {
+    let text = |value: &Value| if value.is_none() { String::new() } else { value.to_string() };
+    let function = |pattern: &'static str| {
+        Value::from_function(move |values: Rest<Value>| {
+            render(pattern, &values.iter().map(text).collect::<Vec<_>>())
+        })
+    };
+    PATTERNS.iter().map(|(name, pattern)| (*name, function(pattern))).collect()
 }
 
 /// The same call with `curl`. The token stays in the environment.
@@ -23,12 +29,12 @@ pub(crate) fn curl(origin: &str, with_token: bool, method: &str, path: &str, bod
         text.push_str(method);
     }
     // Writing to a string does not fail.
-    let _ = write!(text, " '{}{}'", origin, path.replace('\'', "%27"));
+    let _ = write!(text, " {}", quote(&format!("{origin}{path}")));
     if with_token {
         text.push_str(r#" -H "Authorization: Bearer $MESSAGE_HUB_TOKEN""#);
     }
     if !body.is_empty() {
-        let _ = write!(text, " -H 'Content-Type: application/json' -d {}", quoted(body));
+        let _ = write!(text, " -H 'Content-Type: application/json' -d {}", quote(body));
     }
     text
 }
@@ -38,7 +44,7 @@ pub(crate) fn command(origin: &str, command: &str) -> String {
     if command.is_empty() || origin == DEFAULT_URL {
         command.to_owned()
     } else {
-        format!("{command} --url {}", quoted(origin))
+        format!("{command} --url {}", quote(origin))
     }
 }
 
@@ -48,12 +54,9 @@ mod tests {
 
     #[test]
     fn text_stays_text() {
-        assert_eq!(quoted("orders"), "orders");
-        assert_eq!(quoted(""), "''");
-        assert_eq!(quoted("$(id) 'a'"), r"'$(id) '\''a'\'''");
         assert_eq!(
             curl("http://hub", true, "POST", "/a?b='c", r#"{"a":"it's"}"#),
-            r#"curl -sS -X POST 'http://hub/a?b=%27c' -H "Authorization: Bearer $MESSAGE_HUB_TOKEN" -H 'Content-Type: application/json' -d '{"a":"it'\''s"}'"#
+            r#"curl -sS -X POST 'http://hub/a?b='\''c' -H "Authorization: Bearer $MESSAGE_HUB_TOKEN" -H 'Content-Type: application/json' -d '{"a":"it'\''s"}'"#
         );
     }
 

@@ -1,0 +1,264 @@
+//! The map of who talks to whom: what is on it, who is affected by a failure, and where each box and arrow goes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dagre::graph::{Graph, GraphOptions};
+use dagre::layout::types::LabelPos;
+use dagre::{EdgeLabel, GraphLabel, LayoutOptions, NodeLabel, Point, RankDir};
+use serde::Serialize;
+
+use crate::filters::shorten;
+use crate::stats::{Flow, Service};
+
+/// More than this cannot be read.
+const MAX_NODES: usize = 16;
+const MAX_EDGES: usize = 24;
+const MAX_LABEL_CHARS: usize = 22;
+
+/// Sizes in pixels.
+const CHAR_WIDTH: f64 = 8.5;
+const MIN_NODE_WIDTH: f64 = 140.0;
+const NODE_HEIGHT: f64 = 46.0;
+const MAX_THICKNESS: f64 = 7.0;
+const ARROWHEAD_LENGTH: f64 = 10.0;
+
+#[derive(Serialize)]
+pub(crate) struct ServiceMap<'a> {
+    width: f64,
+    height: f64,
+    nodes: Vec<Node<'a>>,
+    edges: Vec<Edge<'a>>,
+    /// Each failing target, with the services whose messages do not reach it.
+    failures: BTreeMap<&'a str, BTreeSet<&'a str>>,
+}
+
+#[derive(Serialize)]
+struct Node<'a> {
+    name: &'a str,
+    label: String,
+    mode: Option<&'a str>,
+    /// `failing`, `paused`, `affected`, or empty.
+    state: &'static str,
+    rate: f64,
+    /// The centre.
+    x: f64,
+    y: f64,
+    width: f64,
+    height: f64,
+}
+
+#[derive(Serialize)]
+struct Edge<'a> {
+    sender: &'a str,
+    target: &'a str,
+    is_from_topic: bool,
+    failing: bool,
+    rate: f64,
+    thickness: f64,
+    /// For SVG.
+    path: String,
+    /// The centre of its label.
+    x: f64,
+    y: f64,
+}
+
+/// The map of as many of the first flows as fit; `None` without flows.
+pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<ServiceMap<'a>> {
+    let topics: BTreeSet<&str> = services
+        .iter()
+        .filter(|service| service.mode.as_deref() == Some("topic"))
+        .map(|service| service.name.as_str())
+        .collect();
+    let failures = failures(flows, &topics);
+    let (names, shown) = select(flows);
+    let fastest = shown.iter().map(|flow| flow.traffic.rate).reduce(f64::max)?.max(f64::EPSILON);
+    let graph = arrange(&names, &shown);
+    let node = |service: &'a Service| {
+        let name = service.name.as_str();
+        let place = graph.node(name)?;
+        let state = if failures.contains_key(name) {
+            "failing"
+        } else if service.paused {
+            "paused"
+        } else if failures.values().any(|senders| senders.contains(name)) {
+            "affected"
+        } else {
+            ""
+        };
+        Some(Node {
+            name,
+            label: shorten(name, MAX_LABEL_CHARS),
+            mode: service.mode.as_deref(),
+            state,
+            rate: service.traffic.rate,
+            x: place.x?,
+            y: place.y?,
+            width: place.width,
+            height: place.height,
+        })
+    };
+    let edge = |Flow { sender, target, failing, traffic }: &'a Flow| {
+        let place = graph.edge(sender, target, None)?;
+        // The root keeps slow flows apart beside a fast one.
+        let thickness = (MAX_THICKNESS * (traffic.rate / fastest).sqrt()).max(1.5);
+        Some(Edge {
+            sender,
+            target,
+            is_from_topic: topics.contains(sender.as_str()),
+            failing: *failing,
+            rate: traffic.rate,
+            thickness,
+            path: curve(&route(graph.node(sender)?, &place.points, graph.node(target)?)?)?,
+            x: place.x?,
+            y: place.y?,
+        })
+    };
+    let size = graph.graph_label::<GraphLabel>()?;
+    Some(ServiceMap {
+        width: size.width,
+        height: size.height,
+        nodes: services.iter().filter_map(node).collect(),
+        edges: shown.into_iter().filter_map(edge).collect(),
+        failures,
+    })
+}
+
+fn failures<'a>(flows: &'a [Flow], topics: &BTreeSet<&str>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+    let mut failures = BTreeMap::<_, BTreeSet<_>>::new();
+    for flow in flows.iter().filter(|flow| flow.failing) {
+        let affected = failures.entry(flow.target.as_str()).or_default();
+        if !topics.contains(flow.sender.as_str()) {
+            affected.insert(flow.sender.as_str());
+        } else if flow.traffic.rate > 0.0 {
+            affected.extend(
+                flows
+                    .iter()
+                    .filter(|publisher| publisher.target == flow.sender)
+                    .map(|publisher| publisher.sender.as_str()),
+            );
+        }
+    }
+    failures
+}
+
+/// The boxes and arrows that fit. They are sorted by name, so that the map stays in place when rates change.
+fn select(flows: &[Flow]) -> (BTreeSet<&str>, Vec<&Flow>) {
+    let mut names = BTreeSet::new();
+    let mut shown = Vec::new();
+    for flow in flows {
+        let ends = BTreeSet::from([flow.sender.as_str(), flow.target.as_str()]);
+        if shown.len() < MAX_EDGES && names.union(&ends).count() <= MAX_NODES {
+            names.extend(ends);
+            shown.push(flow);
+        }
+    }
+    shown.sort_by_key(|flow| (&flow.sender, &flow.target));
+    (names, shown)
+}
+
+fn arrange(names: &BTreeSet<&str>, flows: &[&Flow]) -> Graph<NodeLabel, EdgeLabel> {
+    let mut graph = Graph::with_options(GraphOptions { directed: true, multigraph: true, compound: true });
+    for name in names {
+        let width = (CHAR_WIDTH * (name.len().min(MAX_LABEL_CHARS) + 3) as f64).max(MIN_NODE_WIDTH);
+        graph.set_node(*name, Some(NodeLabel { width, height: NODE_HEIGHT, ..NodeLabel::default() }));
+    }
+    for flow in flows {
+        let label =
+            EdgeLabel { width: 56.0, height: 18.0, labelpos: LabelPos::Center, ..EdgeLabel::default() };
+        graph.set_edge(flow.sender.as_str(), flow.target.as_str(), Some(label), None);
+    }
+    let options = LayoutOptions {
+        rankdir: RankDir::LR,
+        nodesep: 18.0,
+        edgesep: 10.0,
+        ranksep: 110.0,
+        marginx: 16.0,
+        marginy: 16.0,
+        ..LayoutOptions::default()
+    };
+    dagre::layout(&mut graph, Some(options));
+    graph
+}
+
+/// The points of an arrow, with its ends at the sides of the boxes.
+fn route(sender: &NodeLabel, points: &[Point], target: &NodeLabel) -> Option<Vec<Point>> {
+    let [start, bends @ .., end] = points else { return None };
+    let side = |node: &NodeLabel, border: &Point, towards: &Point, gap: f64| {
+        Some(Point::new(
+            node.x? + (node.width / 2.0 + gap).copysign(towards.x - node.x?),
+            node.y?.midpoint(border.y),
+        ))
+    };
+    Some(
+        [
+            &[side(sender, start, bends.first()?, 0.0)?],
+            bends,
+            &[side(target, end, bends.last()?, ARROWHEAD_LENGTH)?],
+        ]
+        .concat(),
+    )
+}
+
+/// A smooth path through all points, which is level at each of them.
+fn curve(points: &[Point]) -> Option<String> {
+    let start = points.first()?;
+    let segments = points.iter().zip(&points[1..]).map(|(from, to)| {
+        let middle = from.x.midpoint(to.x);
+        format!(" C{middle:.1},{:.1} {middle:.1},{y:.1} {:.1},{y:.1}", from.y, to.x, y = to.y)
+    });
+    Some(format!("M{:.1},{:.1}{}", start.x, start.y, segments.collect::<String>()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+    use crate::stats::Traffic;
+
+    fn flow(sender: impl ToString, target: impl ToString, failing: bool) -> Flow {
+        let mut traffic = Traffic::default();
+        traffic.rate = 1.0;
+        Flow { sender: sender.to_string(), target: target.to_string(), failing, traffic }
+    }
+
+    #[test]
+    fn a_failure_affects_direct_senders_and_the_publishers_of_a_topic() {
+        let flows = [
+            flow("shop", "stock", true),
+            flow("news", "stock", true),
+            flow("blog", "news", false),
+            flow("news", "mail", false),
+            flow("bank", "shop", false),
+        ];
+        assert_eq!(failures(&flows, &["news"].into()), [("stock", ["blog", "shop"].into())].into());
+    }
+
+    #[test]
+    fn any_graph_gets_a_bounded_map_whose_boxes_do_not_overlap() {
+        for seed in 0..100 {
+            let mut random = SmallRng::seed_from_u64(seed);
+            let count = random.random_range(1..30);
+            let pairs: BTreeSet<_> = (0..random.random_range(1..40))
+                .map(|_| (random.random_range(0..count), random.random_range(0..count)))
+                .collect();
+            let flows: Vec<_> =
+                pairs.into_iter().map(|(sender, target)| flow(sender, target, false)).collect();
+            let services: Vec<_> =
+                (0..count).map(|number| Service { name: number.to_string(), ..Service::default() }).collect();
+            let map = layout(&flows, &services).unwrap();
+            assert!(map.nodes.len() <= MAX_NODES && map.edges.len() == select(&flows).1.len(), "seed {seed}");
+            assert!(map.edges.iter().all(|edge| !edge.path.contains("NaN")), "seed {seed}");
+            for (index, one) in map.nodes.iter().enumerate() {
+                let is_apart = |other: &Node<'_>| {
+                    (one.x - other.x).abs() >= one.width || (one.y - other.y).abs() >= one.height
+                };
+                assert!(
+                    map.nodes[..index].iter().all(is_apart) && one.x < map.width && one.y < map.height,
+                    "seed {seed}"
+                );
+            }
+        }
+    }
+}
