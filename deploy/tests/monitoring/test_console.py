@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import csv
 import io
+import itertools
 import json
 import os
+import re
 import signal
 import subprocess
 import urllib.request
@@ -21,6 +23,7 @@ from console import PAGES, Visitor, chromium, opened
 from hub import CALM, PROGRAM, Node, Service, cluster, command, nowhere, until
 
 NASTY = '=1+1<script>document.title="taken"</script>"\'>&amp;{{ 7*7 }}\u202eabc'
+SHELL = "-x 'a' \"b\" $(exit 3);`false` \\ \u202e*"
 SCOPES = (
     "messages:send",
     "messages:read",
@@ -151,12 +154,12 @@ def test_rejected_content(browser: Browser, nodes: list[Node]) -> None:
     register(nodes[0], {"orders": Service(lambda _path: answers[0])})
     message = send(nodes[0], "orders", {"quantity": -4})
     until("the hub gives up", lambda: status(nodes[0], message) == "dead_letter")
-    visitor = overview(browser, nodes[0], "gave up on a message for orders")
+    visitor = overview(browser, nodes[0], "orders has a dead letter")
     expect(visitor.page.locator(".why")).to_contain_text("refused the content")
     visitor.link("See the message")
     visitor.button("Correct and send")
     answers[0] = 200
-    visitor.page.get_by_label("quantity").fill("4")
+    visitor.page.get_by_label("Content, as JSON").fill('{"quantity": "four"}')
     visitor.confirm()
     expect(visitor.page.locator("h1")).to_have_text("Delivered")
     assert status(nodes[0], message) == "discarded"
@@ -186,7 +189,7 @@ def test_a_stuck_saga_is_found_from_the_overview_and_resolved(browser: Browser, 
     assert visitor.clicks <= 4
 
 
-def test_a_message_is_found_by_its_order_number(browser: Browser, nodes: list[Node]) -> None:
+def test_a_message_is_found_by_its_correlation_id(browser: Browser, nodes: list[Node]) -> None:
     register(nodes[0], {"billing": Service()})
     message = send(nodes[1], "billing", number="B-77")
     arrives(nodes[1], message)
@@ -300,6 +303,99 @@ def test_what_is_copied_works(browser: Browser, nodes: list[Node], everything: t
     expect(page.locator("#state")).not_to_contain_text("has paused deliveries")
 
 
+def test_the_map_shows_the_failing_service_and_who_is_affected(browser: Browser, tmp_path: Path) -> None:
+    with cluster(tmp_path, [CALM] * 3) as (first, second, third):
+        register(first, {"inventory": Service(lambda _path: 500), "wallet": Service()})
+        command(first, "topics", "create", "characters")
+        command(first, "topics", "subscribe", "characters", "inventory")
+        common = {"message_type": "t", "content": 1}
+        post(first, "/messages", {**common, "sender_service": "character", "topic": "characters"})
+        for node in (first, second, third):
+            send(node, "wallet")
+        page = opened(browser, first.rest)
+        expect(page.locator(".node.failing .name")).to_have_text(["inventory"])
+        expect(page.locator(".node.affected .name")).to_have_text(["character"])
+        page.locator(".node", has_text="wallet").click()
+        expect(page.locator("#traffic [data-label=Messages]")).to_have_text(["3"])
+        third.kill()
+        expect(page.locator("#traffic")).to_contain_text("are missing: it does not answer")
+
+
+def message_in(node: Node, state: str, target: str) -> str:
+    """A message full of shell characters in this state, for a service of its own."""
+    if state != "unregistered":
+        code = {"rejected": 422, "exhausted": 500, "retrying": 500}.get(state, 200)
+        url = Service(lambda _path: code).url
+        post(node, "/services/register", {"name": target, "url": url, "retry": {"base_ms": 30_000}})
+    if state in ("paused", "behind"):
+        command(node, "services", "pause", target)
+    if state == "forced_open":
+        command(node, "breakers", "force-open", target, "--reason", NASTY)
+    fields: dict[str, dict[str, object]] = {
+        "exhausted": {"max_retries": 0},
+        "retrying": {"max_retries": 100},
+        "scheduled": {"delay_seconds": 3600},
+        "held": {"check": {"path": "/check"}, "sender_service": target},
+        "behind": {"ordering_key": SHELL},
+    }
+    body = {"sender_service": "shop", "target_service": target, "message_type": SHELL, "content": SHELL}
+    path = "/messages?hold=true" if state == "held" else "/messages?allow_unregistered=true"
+    for _ in range(2 if state == "behind" else 1):
+        message = str(post(node, path, {**body, **fields.get(state, {})})["id"])
+    reached = {"rejected": "dead_letter", "exhausted": "dead_letter", "retrying": "retrying"}.get(state)
+    until(f"it is {state}", lambda: reached in (None, status(node, message)))
+    return message
+
+
+@pytest.fixture(scope="module")
+def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    with cluster(tmp_path_factory.mktemp("lone"), [CALM]) as (node,):
+        yield node
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        "rejected",
+        "exhausted",
+        "retrying",
+        "scheduled",
+        "held",
+        "paused",
+        "behind",
+        "forced_open",
+        "unregistered",
+    ],
+)
+def test_each_command_for_a_message_runs_in_a_shell(browser: Browser, lone: Node, state: str) -> None:
+    page = opened(browser, lone.rest, "/audit")
+    environment = {"PATH": f"{Path(PROGRAM).parent}:{os.environ['PATH']}", "MESSAGE_HUB_URL": lone.rest}
+    address = Service().url
+    # A command may end the state, so each gets a message of its own.
+    for number in itertools.count():
+        message = message_in(lone, state, f"{state}-{number}")
+        page.goto(f"/ui/messages/{message}")
+        texts = page.locator("[data-copy]").evaluate_all("all => all.map(button => button.dataset.copy)")
+        shown = json.loads(command(lone, "messages", "get", message, "--output", "json"))
+        if action := shown["waiting_for"].get("action"):
+            assert f"messages get {message}" not in action, "it leads in a circle"
+            texts.append(action)
+        if number >= len(texts):
+            break
+        text = re.sub(r"\u2039address\u203a|\bURL$", address, texts[number])
+        done = subprocess.run(
+            ["bash", "-c", text], env=environment, capture_output=True, text=True, check=False
+        )
+        # The test of a failing service says so with its exit code.
+        assert done.returncode == int("services test" in text) and '"code":"HUB' not in done.stdout, done
+        stored = json.loads(
+            command(lone, "messages", "list", "--target", shown["target_service"], "-o", "json")
+        )
+        sent = [one for one in stored["items"] if one["message_type"] != "hub.test"]
+        assert {(one["message_type"], one["content"]) for one in sent} == {(SHELL, SHELL)}, text
+    assert number >= 4
+
+
 def test_an_open_page_outlives_its_node_and_the_leader(browser: Browser, nodes: list[Node]) -> None:
     register(nodes[0], {"slow": Service()})
     command(nodes[0], "services", "pause", "slow")
@@ -357,10 +453,10 @@ def test_only_what_the_token_may_do(browser: Browser, tmp_path: Path) -> None:
         page.fill("[name=token]", f"export MESSAGE_HUB_TOKEN={token('services:read')}")
         page.get_by_role("button", name="Sign in").click()
         expect(page.locator("h1")).to_have_text("Cluster")
-        expect(page.get_by_role("button", name="Take out of traffic")).to_have_count(0)
+        expect(page.get_by_role("button", name="Drain")).to_have_count(0)
         assert page.evaluate("document.cookie") == ""
         page.get_by_role("button", name="Sign out").click()
         page.fill("[name=token]", token("services:read", "cluster:admin"))
         page.get_by_role("button", name="Sign in").click()
         page.goto("/ui/cluster")
-        expect(page.get_by_role("button", name="Take out of traffic").first).to_be_visible()
+        expect(page.get_by_role("button", name="Drain").first).to_be_visible()
