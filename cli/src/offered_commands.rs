@@ -59,7 +59,8 @@ fn no_error_or_help_text_names_a_command_or_an_option_that_does_not_exist() {
             paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|extension| extension == "rs" || extension == "html") {
             let source = fs::read_to_string(&path).unwrap().replace("\\\n", "");
-            for rest in source.split("message-hub ").skip(1) {
+            // A byte string is no text for people.
+            for rest in source.replace("b\"message-hub", "").split("message-hub ").skip(1) {
                 let command = rest.split(['`', '"', '\n', '\\', ';', '<']).next().unwrap();
                 wrong.extend(
                     unknown_word(&cli, command)

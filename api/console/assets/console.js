@@ -243,5 +243,8 @@ document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest",
 showTimes(document);
 correctOrigins(document);
 fillAll(document);
+// On a narrow screen, the map begins where the trouble is.
+const trouble = document.querySelector(".node.focus") ?? document.querySelector(".node.failing");
+trouble?.closest(".map")?.scrollTo(trouble.getBoundingClientRect().left - innerWidth / 2, 0);
 setInterval(showTimes, 1000, document);
 setTimeout(follow, REFRESH_MS);

@@ -99,15 +99,7 @@ pub(crate) fn sparkline(values: &[f64]) -> Result<Value, DrawError> {
         let mut chart =
             ChartBuilder::on(area).margin(2).build_cartesian_2d(0..values.len().max(2) - 1, 0.0..top)?;
         let style = Tone::Main.color().filled().stroke_width(2);
-        chart
-            .draw_series(
-                LineSeries::new(values.iter().copied().enumerate(), style).point_size(if values.len() == 1 {
-                    2
-                } else {
-                    0
-                }),
-            )
-            .map(drop)
+        chart.draw_series(LineSeries::new(values.iter().copied().enumerate(), style)).map(drop)
     })
 }
 

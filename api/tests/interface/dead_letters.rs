@@ -55,7 +55,7 @@ async fn what_has_ended_is_resent_instead() {
     let message: MessageId = id.parse().unwrap();
     for (status, helps) in [
         (Status::Delivered, format!("use `message-hub messages resend {id}`")),
-        (Status::Delivering, "sends a copy once it has ended".to_owned()),
+        (Status::Delivering, format!("`message-hub messages get {id}` shows")),
     ] {
         harness.fakes.store.records.lock().get_mut(&message).unwrap().status = status;
         let refused =

@@ -1200,6 +1200,20 @@ export interface components {
        */
       until?: string | null;
     };
+    /** @description The messages from one sender to one target. */
+    FlowStats: {
+      /**
+       * @description True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
+       *     a backlog but no registration.
+       */
+      failing: boolean;
+      /** @description A service or, for the copies of publications, their topic. */
+      sender: string;
+      /** @description A service or a topic. */
+      target: string;
+      /** @description The whole period. */
+      traffic: components["schemas"]["TrafficStats"];
+    };
     /**
      * @description A group of nodes that replicate the same data.
      * @enum {string}
@@ -1433,7 +1447,7 @@ export interface components {
        * @description The node that checks it; absent when the service has no check, or while no node does.
        */
       checked_by?: number | null;
-      /** @description The result of the checks. */
+      /** @description The result of the checks. Without checks, `critical` while the circuit breaker is open. */
       health: components["schemas"]["HealthView"] | string;
       /**
        * Format: date-time
@@ -1513,6 +1527,21 @@ export interface components {
      * @enum {string}
      */
     JobAction: "replay" | "discard" | "cancel" | "resend";
+    /** @description Messages that a job leaves alone for one reason. */
+    JobExclusion: {
+      /**
+       * Format: int64
+       * @description How many there are.
+       */
+      count: number;
+      /** @description The reason as readable text. */
+      explanation: string;
+      /**
+       * @description `unreleased`, `expired`, `saga`, `ordered`, `resent` or `topic_copy`.
+       * @example unreleased
+       */
+      reason: string;
+    };
     /** @description Which messages: those that meet all conditions. */
     JobFilter: {
       /**
@@ -1535,7 +1564,7 @@ export interface components {
        * @description Dead letters only: dead since before this time.
        */
       died_before?: string | null;
-      /** @description Their `error_message` contains this text. Upper and lower case do not matter. */
+      /** @description Their `error_message`, or the `error_class` of their last attempt, contains this text. Upper and lower case do not matter. */
       error_contains?: string | null;
       /**
        * Format: int32
@@ -1592,6 +1621,13 @@ export interface components {
     };
     /** @description What a job would take now. */
     JobPreview: {
+      /**
+       * Format: date-time
+       * @description Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this preview.
+       */
+      cutoff: string;
+      /** @description Messages that meet the filter, but that the job leaves alone. They are not part of `matched`. */
+      excluded: components["schemas"]["JobExclusion"][];
       /**
        * Format: int64
        * @description How many messages match, counted up to 10,000.
@@ -1666,13 +1702,14 @@ export interface components {
       /** @description Who began it. */
       started_by: string;
       /**
-       * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room.
+       * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
+       *     at that service have ended.
        * @example running
        */
       status: components["schemas"]["JobStatus"] | string;
       /** @description Who stopped it. */
       stopped_by?: string | null;
-      /** @description The service whose backlog it waits for. */
+      /** @description The service that it waits for. */
       waiting_for?: string | null;
     };
     /**
@@ -2041,6 +2078,29 @@ export interface components {
       reason?: string | null;
       /** @description No retry can succeed: the message becomes the dead letter `rejected`. */
       reject?: boolean;
+    };
+    /** @description A node's part in the statistics. */
+    NodeCoverage: {
+      /**
+       * @description Why all its counts are missing.
+       * @example does not answer
+       */
+      error: string | null;
+      /**
+       * Format: int64
+       * @description The free space for its data folder.
+       */
+      free_disk_bytes: number | null;
+      /**
+       * Format: int64
+       * @description The node.
+       */
+      id: number;
+      /**
+       * Format: date-time
+       * @description When it started. What it did before is missing.
+       */
+      started_at: string | null;
     };
     /**
      * @description The role of a node.
@@ -3142,6 +3202,51 @@ export interface components {
        */
       since: string;
     };
+    /** @description A service or a topic, and the messages to it. */
+    ServiceStats: {
+      /**
+       * Format: int64
+       * @description Its open messages now; null while the store does not answer.
+       */
+      backlog: number | null;
+      /** @description The state of its circuit breaker; absent unless the hub pushes to it. */
+      breaker?: components["schemas"]["EffectiveState"] | string | null;
+      /** @description Whether it has a health check. */
+      checked: boolean;
+      /**
+       * Format: int64
+       * @description Its dead letters now; null while the store does not answer.
+       */
+      dead_letters: number | null;
+      /** @description As for a flow, but with the messages of all senders. */
+      failing: boolean;
+      /** @description `push`, `pull` or `topic`; absent if it is not registered. */
+      mode?: string | null;
+      /** @description Its name. */
+      name: string;
+      /**
+       * Format: int64
+       * @description How long its oldest due message has waited; null if none is due.
+       */
+      oldest_due_seconds: number | null;
+      /** @description Whether its deliveries are paused. */
+      paused: boolean;
+      /** @description New messages a second, in up to 16 parts of the period; empty if there were none. */
+      sparkline: number[];
+      /** @description Its health; absent if it is not registered. */
+      status?: components["schemas"]["ServiceStatus"] | string | null;
+      /** @description The whole period. */
+      traffic: components["schemas"]["TrafficStats"];
+    };
+    /** @description A page of services with their traffic. */
+    ServiceStatsPage: {
+      /** @description The period, and the nodes that have counted. */
+      coverage: components["schemas"]["StatsCoverage"];
+      /** @description The services and topics. */
+      items: components["schemas"]["ServiceStats"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
     /**
      * @description Health of a service.
      * @enum {string}
@@ -3266,6 +3371,58 @@ export interface components {
      * @enum {string}
      */
     StateView: "closed" | "open" | "half_open";
+    /** @description What statistics cover. */
+    StatsCoverage: {
+      /**
+       * Format: date-time
+       * @description Now.
+       */
+      end: string;
+      /** @description All nodes. */
+      nodes: components["schemas"]["NodeCoverage"][];
+      /**
+       * Format: date-time
+       * @description The start of the range, or of the node that has run longest if that is later.
+       */
+      start: string;
+      /** @description True if there were more flows or backlogs than a node keeps. The figures of a single service may then be too low. */
+      truncated: boolean;
+    };
+    /** @description One step of a series. */
+    StatsPoint: {
+      /**
+       * Format: int64
+       * @description Open messages: the largest sample, or the present number in the last step; null without a sample.
+       */
+      backlog: number | null;
+      /**
+       * Format: double
+       * @description Its length. The first and the last step may be shorter than the others.
+       */
+      seconds: number;
+      /**
+       * Format: date-time
+       * @description When it began.
+       */
+      start: string;
+      /** @description Its messages and attempts. */
+      traffic: components["schemas"]["TrafficStats"];
+    };
+    /** @description The traffic of a period. */
+    StatsView: {
+      /** @description The period, and the nodes that have counted. */
+      coverage: components["schemas"]["StatsCoverage"];
+      /** @description Who sends to whom, with all subscriptions: first those that fail, then the busiest; at most 100. */
+      flows: components["schemas"]["FlowStats"][];
+      /** @description How many flows there are. */
+      flows_total: number;
+      /** @description Each minute, or each half hour for `24h`; the oldest first. */
+      series: components["schemas"]["StatsPoint"][];
+      /** @description The senders and targets in `flows`, by name. */
+      services: components["schemas"]["ServiceStats"][];
+      /** @description The whole period. A publication and each of its copies are messages of their own. */
+      traffic: components["schemas"]["TrafficStats"];
+    };
     /** @description One step of a transaction. */
     StepView: {
       /**
@@ -3362,6 +3519,39 @@ export interface components {
       paused: boolean;
       /** @description Its subscriptions, sorted by service. */
       subscriptions: components["schemas"]["SubscriptionView"][];
+    };
+    /** @description Messages and attempts. */
+    TrafficStats: {
+      /**
+       * Format: int64
+       * @description New messages.
+       */
+      accepted: number;
+      /**
+       * Format: int64
+       * @description Attempts that succeeded.
+       */
+      delivered: number;
+      /**
+       * Format: double
+       * @description The share of the attempts that failed, 0 to 1; null without attempts.
+       */
+      error_ratio: number | null;
+      /**
+       * Format: int64
+       * @description Attempts that failed. A lease that expires is not counted.
+       */
+      failed: number;
+      /**
+       * Format: double
+       * @description The 95th percentile of the attempts' durations, estimated from a histogram; null without attempts.
+       */
+      p95_ms: number | null;
+      /**
+       * Format: double
+       * @description New messages a second.
+       */
+      rate: number;
     };
     /**
      * @description A transaction to begin. Participants and messages may also join later.

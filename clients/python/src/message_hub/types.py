@@ -348,6 +348,16 @@ class InstanceView(TypedDict):
 JobAction: TypeAlias = Literal['replay', 'discard', 'cancel', 'resend']
 
 
+class JobExclusion(TypedDict):
+    """
+    Messages that a job leaves alone for one reason.
+    """
+
+    count: int
+    explanation: str
+    reason: str
+
+
 JobStatus: TypeAlias = Literal['running', 'waiting', 'stopping', 'stopped', 'finished']
 
 
@@ -452,6 +462,17 @@ class NackInput(TypedDict):
     delay_seconds: NotRequired[int | None]
     reason: NotRequired[str | None]
     reject: NotRequired[bool]
+
+
+class NodeCoverage(TypedDict):
+    """
+    A node's part in the statistics.
+    """
+
+    error: str | None
+    free_disk_bytes: int | None
+    id: int
+    started_at: str | None
 
 
 NodeRole: TypeAlias = Literal['voter', 'learner']
@@ -846,6 +867,17 @@ class StandstillView(TypedDict):
 StateView: TypeAlias = Literal['closed', 'open', 'half_open']
 
 
+class StatsCoverage(TypedDict):
+    """
+    What statistics cover.
+    """
+
+    end: str
+    nodes: list[NodeCoverage]
+    start: str
+    truncated: bool
+
+
 class SubscriptionInput(TypedDict):
     """
     Which publications a subscriber gets. A publication must pass both filters.
@@ -885,6 +917,19 @@ class TopicView(TypedDict):
     name: str
     paused: bool
     subscriptions: list[SubscriptionView]
+
+
+class TrafficStats(TypedDict):
+    """
+    Messages and attempts.
+    """
+
+    accepted: int
+    delivered: int
+    error_ratio: float | None
+    failed: int
+    p95_ms: float | None
+    rate: float
 
 
 class TransactionInput(TypedDict):
@@ -1324,6 +1369,17 @@ class Finding(TypedDict):
     until: NotRequired[str | None]
 
 
+class FlowStats(TypedDict):
+    """
+    The messages from one sender to one target.
+    """
+
+    failing: bool
+    sender: str
+    target: str
+    traffic: TrafficStats
+
+
 class Health(TypedDict):
     """
     Health of a node.
@@ -1743,6 +1799,35 @@ class ScheduleView(TypedDict):
     time_zone: NotRequired[str | None]
 
 
+class ServiceStats(TypedDict):
+    """
+    A service or a topic, and the messages to it.
+    """
+
+    backlog: int | None
+    breaker: NotRequired[EffectiveState | str | None]
+    checked: bool
+    dead_letters: int | None
+    failing: bool
+    mode: NotRequired[str | None]
+    name: str
+    oldest_due_seconds: int | None
+    paused: bool
+    sparkline: list[float]
+    status: NotRequired[ServiceStatus | str | None]
+    traffic: TrafficStats
+
+
+class ServiceStatsPage(TypedDict):
+    """
+    A page of services with their traffic.
+    """
+
+    coverage: StatsCoverage
+    items: list[ServiceStats]
+    next_cursor: str | None
+
+
 class ServiceView(TypedDict):
     """
     A service.
@@ -1776,6 +1861,30 @@ class ServicesWatch(TypedDict):
 
     index: int
     items: list[ServiceView]
+
+
+class StatsPoint(TypedDict):
+    """
+    One step of a series.
+    """
+
+    backlog: int | None
+    seconds: float
+    start: str
+    traffic: TrafficStats
+
+
+class StatsView(TypedDict):
+    """
+    The traffic of a period.
+    """
+
+    coverage: StatsCoverage
+    flows: list[FlowStats]
+    flows_total: int
+    series: list[StatsPoint]
+    services: list[ServiceStats]
+    traffic: TrafficStats
 
 
 class StepView(TypedDict):
@@ -2063,6 +2172,8 @@ class JobPreview(TypedDict):
     What a job would take now.
     """
 
+    cutoff: str
+    excluded: list[JobExclusion]
     matched: int
     more: bool
     newest: list[MessageView]
