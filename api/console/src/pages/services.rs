@@ -65,9 +65,16 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     )?;
     let settings = service.as_ref().map(|response| pretty(&String::from_utf8_lossy(&response.text)));
     let service = service.map(|response| response.body).unwrap_or_default();
-    let keys =
-        if backlog["depth"].as_u64() > Some(0) { waiting_keys(&request, &part).await? } else { Vec::new() };
-    let failed = last_failed_message(&request, &recent).await?;
+    let [retrying, pending] = ["retrying", "pending"]
+        .map(|status| format!("/api/v1/messages?target_service={part}&status={status}"));
+    let (retrying, pending) = if backlog["depth"].as_u64() > Some(0) {
+        try_join!(request.get_optional(&retrying), request.get_optional(&pending))?
+    } else {
+        (Json::Null, Json::Null)
+    };
+    let keys = waiting_keys(&retrying, &pending);
+    // Behind an open breaker, none of the newest messages has been tried.
+    let failed = last_failed_message(&request, [&recent, &retrying]).await?;
     let topic = if hidden || service["delivery"]["mode"] == "topic" {
         request.get_optional(&format!("/api/v1/topics/{part}")).await?
     } else {
@@ -117,10 +124,7 @@ async fn service(request: &PageRequest, path: &str) -> Result<(Option<ApiRespons
 }
 
 /// One message for each ordering key that waits, among the newest open messages: the head that retries, or one behind a head.
-async fn waiting_keys(request: &PageRequest, target: &str) -> Result<Vec<Json>, Problem> {
-    let [retrying, pending] = ["retrying", "pending"]
-        .map(|status| format!("/api/v1/messages?target_service={target}&status={status}"));
-    let (retrying, pending) = try_join!(request.get_optional(&retrying), request.get_optional(&pending))?;
+fn waiting_keys<'a>(retrying: &'a Json, pending: &'a Json) -> Vec<&'a Json> {
     let heads = retrying["items"].as_array().into_iter().flatten();
     let behind =
         pending["items"].as_array().into_iter().flatten().filter(|message| message["retry_at"].is_null());
@@ -128,7 +132,7 @@ async fn waiting_keys(request: &PageRequest, target: &str) -> Result<Vec<Json>, 
     let firsts = heads
         .chain(behind)
         .filter(|message| message["ordering_key"].as_str().is_some_and(|key| keys.insert(key)));
-    Ok(firsts.take(MAX_KEYS).cloned().collect())
+    firsts.take(MAX_KEYS).collect()
 }
 
 /// The last changes of a circuit breaker, newest first. While a service is down, the hub tries it again and again. Only the last
@@ -149,11 +153,14 @@ fn changes(events: &Json) -> Vec<&Json> {
 /// The newest message that the service did not take, with its attempts; `None` if it took the last one that was tried.
 async fn last_failed_message(
     request: &PageRequest,
-    recent: &Json,
+    lists: [&Json; 2],
 ) -> Result<Option<MessageView<'static>>, Problem> {
     let tried = ["delivered", "retrying", "dead_letter"];
-    let mut recent = recent["items"].as_array().into_iter().flatten();
-    let last = recent.find(|message| tried.iter().any(|status| message["status"] == *status));
+    let last = lists
+        .into_iter()
+        .filter_map(|list| list["items"].as_array())
+        .flatten()
+        .find(|message| tried.iter().any(|status| message["status"] == *status));
     let Some(failed) = last.filter(|last| last["status"] != "delivered") else { return Ok(None) };
     let path = format!("/api/v1/messages/{}", failed["id"].as_str().unwrap_or_default());
     request.get_optional_response(&path).await?.map(|response| response.parse()).transpose()
