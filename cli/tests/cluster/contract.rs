@@ -302,7 +302,7 @@ async fn dead_letters(api: &Contract, url: &str, name: &str, receiver: &Receiver
 async fn cluster(api: &Contract, url: &str, node: u64) -> anyhow::Result<()> {
     let get = Method::GET;
     let post = Method::POST;
-    for path in ["cluster", "overview", "session"] {
+    for path in ["cluster", "overview", "session", "stats", "stats/services"] {
         api.expect_status(200, get.clone(), url, &format!("/api/v1/{path}"), None).await?;
     }
     api.expect_status(200, get.clone(), url, &format!("/api/v1/cluster/quorum?without={node}"), None).await?;
