@@ -25,12 +25,13 @@ pub(super) enum Command {
     /// Messages in batches.
     Batch {
         #[command(flatten)]
-        load: LoadArgs,
-        #[command(flatten)]
-        content: ContentArgs,
+        args: PatternArgs,
         /// Messages per batch.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
         size: u16,
+        /// Each client also receives and acks its batch.
+        #[arg(long)]
+        pull: bool,
     },
     /// Publications to a topic, whose subscribers are the targets; counts their copies.
     Topic(PatternArgs),
@@ -229,7 +230,10 @@ pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bo
         Command::Messages { load, content, read_back } => {
             (if *read_back { Operation::ReadBack } else { Operation::Messages }, load, Some(content))
         }
-        Command::Batch { load, content, size } => (Operation::Batch((*size).into()), load, Some(content)),
+        Command::Batch { args, size, pull: true } => return args.job(Operation::PulledBatch((*size).into())),
+        Command::Batch { args, size, pull: false } => {
+            (Operation::Batch((*size).into()), &args.load, Some(&args.content))
+        }
         Command::Topic(args) => return args.job(Operation::Topic),
         Command::Ordered { args, keys } => return args.job(Operation::Ordered { keys: *keys }),
         Command::Pull(args) => return args.job(Operation::Pull),

@@ -38,9 +38,9 @@ fn a_lost_delivery_is_seen() -> anyhow::Result<()> {
 
 #[test]
 fn topics_order_pull_replies_and_sagas_are_measured_without_loss() -> anyhow::Result<()> {
-    for subject in ["topic", "ordered", "pull", "reply", "sagas"] {
-        let (exit, report) =
-            report(&[subject, "--nodes", "1", "--clients", "4", "--duration", "1s", "--warm-up", "0s"])?;
+    for subject in ["topic", "ordered", "pull", "batch --pull --size 150", "reply", "sagas"] {
+        let arguments = format!("{subject} --nodes 1 --clients 4 --duration 1s --warm-up 0s");
+        let (exit, report) = report(&arguments.split(' ').collect::<Vec<_>>())?;
         assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{subject}: {report}");
         assert!(report["delivered"].as_u64() > Some(0), "{subject}: {report}");
     }

@@ -15,7 +15,8 @@ use super::steady::{REQUEST_TIMEOUT, failure_reason};
 use super::{Connection, Error, Harness, SharedLedger};
 
 const CONSUMERS_PER_TARGET: usize = 2;
-const RECEIVE: &str = r#"{"max":100,"wait_seconds":5}"#;
+/// The most messages that one `receive` returns.
+const MAX_RECEIVED: u64 = 100;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Running consumers; they stop when this is dropped.
@@ -25,23 +26,18 @@ pub(super) struct Consumers {
 }
 
 impl Consumers {
-    /// Changes the targets to the mode `pull`, and starts their consumers.
-    pub(super) async fn start(harness: &Harness) -> Result<Self, Error> {
-        for target in &harness.targets {
-            let body = json!({ "name": target, "delivery": { "mode": "pull" } });
-            harness.client.send(Call::post("/api/v1/services/register").json(body.to_string())).await?;
-        }
+    /// Starts the consumers of the targets.
+    pub(super) fn start(harness: &Harness) -> Result<Self, Error> {
         let failures: Arc<Mutex<BTreeMap<String, u64>>> = Arc::default();
         let mut tasks = JoinSet::new();
         let connections = harness.connections(harness.targets.len() * CONSUMERS_PER_TARGET)?;
         for (mut connection, target) in connections.into_iter().zip(harness.targets.iter().cycle()) {
-            let path = format!("/api/v1/services/{target}/receive");
-            let path: Uri = path.parse().map_err(|error| Error::Usage(format!("{path}: {error}")))?;
+            let target = target.clone();
             let ledger = Arc::clone(&harness.ledger);
             let failures = Arc::clone(&failures);
             tasks.spawn(async move {
                 loop {
-                    if let Err(reason) = consume(&mut connection, &path, &ledger).await {
+                    if let Err(reason) = consume(&mut connection, &target, MAX_RECEIVED, &ledger).await {
                         *failures.lock().entry(format!("consumer: {reason}")).or_default() += 1;
                         tokio::time::sleep(RETRY_BACKOFF).await;
                     }
@@ -57,12 +53,29 @@ impl Consumers {
     }
 }
 
-/// Receives one batch. Its messages count as delivered once the ack is answered.
-async fn consume(connection: &mut Connection, receive: &Uri, ledger: &SharedLedger) -> Result<(), String> {
-    let body = post(connection, receive, RECEIVE.into()).await?;
+/// Changes the targets to the mode `pull`.
+pub(super) async fn register_for_pull(harness: &Harness) -> Result<(), Error> {
+    for target in &harness.targets {
+        let body = json!({ "name": target, "delivery": { "mode": "pull" } });
+        harness.client.send(Call::post("/api/v1/services/register").json(body.to_string())).await?;
+    }
+    Ok(())
+}
+
+/// Receives one batch of up to `max` messages, and returns their number. They count as delivered once the ack is answered.
+pub(super) async fn consume(
+    connection: &mut Connection,
+    target: &str,
+    max: u64,
+    ledger: &SharedLedger,
+) -> Result<u64, String> {
+    let path = format!("/api/v1/services/{target}/receive");
+    let path: Uri = path.parse().map_err(|error| format!("{path}: {error}"))?;
+    let request = json!({ "max": max.min(MAX_RECEIVED), "wait_seconds": 5 });
+    let body = post(connection, &path, request.to_string().into()).await?;
     let batch: ReceivedBatch<'_> = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
     if batch.messages.is_empty() {
-        return Ok(());
+        return Ok(0);
     }
     let acks = AckBatchInput { ids: batch.messages.iter().map(|message| message.id).collect() };
     let acked =
@@ -70,7 +83,7 @@ async fn consume(connection: &mut Connection, receive: &Uri, ledger: &SharedLedg
     // An ack whose response is lost may have ended them, too.
     let now = source::instant();
     acks.ids.iter().for_each(|id| ledger.arrive(id.0.as_u128(), now));
-    acked.map(drop)
+    acked.map(|_| acks.ids.len() as u64)
 }
 
 async fn post(connection: &mut Connection, path: &Uri, body: Bytes) -> Result<Bytes, String> {

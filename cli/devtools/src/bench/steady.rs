@@ -11,7 +11,7 @@ use message_hub_client::{AcceptedView, source};
 use serde::Deserialize;
 
 use super::connection::HttpResponse;
-use super::consumers::Consumers;
+use super::consumers::{self, Consumers};
 use super::harness::{SENDER, TOPIC};
 use super::usage::Usage;
 use super::{Connection, Error, Harness, Load, LoadClient, LoadResult, Report, SharedLedger, verify};
@@ -29,6 +29,8 @@ pub enum Operation {
     ReadBack,
     /// This many messages a request.
     Batch(usize),
+    /// This many messages a request. The client then receives and acks as many, so no backlog builds up.
+    PulledBatch(usize),
     /// One publication a request. Each target gets a copy, and the copies are counted.
     Topic,
     /// One message with an ordering key a request.
@@ -86,8 +88,11 @@ pub async fn run(
     if options.operation == Operation::Topic {
         harness.subscribe_targets().await?;
     }
-    let consumers =
-        if options.operation == Operation::Pull { Some(Consumers::start(harness).await?) } else { None };
+    if options.operation.is_pulled() {
+        consumers::register_for_pull(harness).await?;
+    }
+    let mut consumers =
+        (options.operation == Operation::Pull).then(|| Consumers::start(harness)).transpose()?;
     let mut clients = clients(harness, options)?;
     if !options.warm_up.is_zero() {
         progress("warming up");
@@ -106,6 +111,10 @@ pub async fn run(
     let own_used = Usage::of(std::process::id()).unwrap_or_default().cpu_s - own_before.cpu_s;
     let mut report = report(harness, options, &outcome, delivered);
     report.generator_cpu_s = own_used;
+    if matches!(options.operation, Operation::PulledBatch(_)) {
+        // A client whose call has failed leaves messages behind.
+        consumers = Some(Consumers::start(harness)?);
+    }
     if options.operation.has_messages() {
         add_totals(harness, options, &mut report, progress).await?;
     }
@@ -123,11 +132,16 @@ impl Operation {
         !matches!(self, Self::Control | Self::Reads { .. })
     }
 
+    const fn is_pulled(self) -> bool {
+        matches!(self, Self::Pull | Self::PulledBatch(_))
+    }
+
     fn name(self) -> String {
         match self {
             Self::Messages => "messages".to_owned(),
             Self::ReadBack => "messages, each read back".to_owned(),
             Self::Batch(size) => format!("batch of {size}"),
+            Self::PulledBatch(size) => format!("batch of {size}, received and acked in batches"),
             Self::Topic => "copies of publications".to_owned(),
             Self::Ordered { keys } => {
                 format!("ordered, {} for each target", crate::pluralize(keys as usize, "key"))
@@ -219,7 +233,7 @@ pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<
         | Operation::ReadBack => "/api/v1/messages".to_owned(),
         Operation::Reply => "/api/v1/messages?wait=10".to_owned(),
         Operation::Saga => "/api/v1/sagas?wait=10".to_owned(),
-        Operation::Batch(_) => "/api/v1/messages/batch".to_owned(),
+        Operation::Batch(_) | Operation::PulledBatch(_) => "/api/v1/messages/batch".to_owned(),
         Operation::Control => "/api/v1/services/register".to_owned(),
         Operation::Reads { stale } => {
             let target = harness.targets.first().map(String::as_str).unwrap_or_default();
@@ -313,6 +327,17 @@ impl Client {
         if reply.status.is_success() { Ok(()) } else { Err(failure_reason(&reply)) }
     }
 
+    /// Receives and acks `count` messages of its target.
+    async fn consume(&mut self, mut count: u64) -> Result<(), String> {
+        while count > 0 {
+            match consumers::consume(&mut self.connection, &self.target, count, &self.ledger).await? {
+                0 => return Err("no message in time".to_owned()),
+                received => count = count.saturating_sub(received),
+            }
+        }
+        Ok(())
+    }
+
     fn body(&self) -> String {
         let mut body = String::with_capacity(256 + self.padding.len());
         match self.operation {
@@ -322,7 +347,7 @@ impl Client {
             | Operation::Pull
             | Operation::Reply
             | Operation::ReadBack => self.push_message(&mut body, self.sent),
-            Operation::Batch(size) => {
+            Operation::Batch(size) | Operation::PulledBatch(size) => {
                 body.push_str(r#"{"messages":["#);
                 for item in 0..size {
                     if item > 0 {
@@ -376,6 +401,11 @@ impl LoadClient for Client {
             Operation::Topic => record_copies(&reply.body, &self.subscribers, &self.ledger),
             Operation::Saga => record_saga(&reply.body, &self.ledger),
             Operation::Batch(_) => record_batch(&reply.body, &self.ledger),
+            Operation::PulledBatch(_) => {
+                let accepted = record_batch(&reply.body, &self.ledger)?;
+                self.consume(accepted).await?;
+                Ok(accepted)
+            }
             Operation::Control | Operation::Reads { .. } => Ok(1),
         }
     }
