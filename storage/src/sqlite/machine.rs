@@ -41,7 +41,7 @@ impl Options {
         let free_bytes = FreeBytes::default();
         let damaged = DamagedMessages::default();
         let writer = Writer::open(&folder.database(), free_bytes.clone(), damaged.clone()).await?;
-        let mark = writer.pause().await?.mark().clone();
+        let mark = writer.pause().await?.state.mark().clone();
         let link = Some((writer.clone(), free_bytes, damaged));
         let reader = Reader::open(&folder.database(), self.readers.max(1), link);
         Ok(SqliteMachine { writer, folder, mark, feed, reader })
@@ -66,16 +66,16 @@ impl SqliteMachine {
         let name = snapshot::receive(&self.folder, &copy).await?;
         let mut paused = self.writer.pause().await?;
         // A failure from here on leaves the machine between two states.
-        paused.begin_step()?;
+        paused.state.begin_step()?;
         self.folder.persist_temp(&name)?;
         self.folder.switch(&name)?;
         let path = self.folder.database();
         let old = paused.switch(&path).await?;
         self.reader.switch(&path).await;
         old.close().await.map_err(DbError::sql("closing the replaced database"))?;
-        self.mark = paused.mark().clone();
+        self.mark = paused.state.mark().clone();
         self.folder.clean()?;
-        paused.end_step();
+        paused.state.end_step();
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 
 mod apply;
 mod bulk;
+mod changes;
 mod checksum;
 mod column;
 pub mod command;
@@ -27,6 +28,7 @@ mod table;
 mod tests;
 mod vacuum;
 mod wal_checkpoint;
+mod write_connection;
 mod writer;
 
 pub use command::{Command, Reply};

@@ -57,13 +57,13 @@ pub(super) async fn recount(
             sqlx::query(CORRECT_SIZES.as_str()).bind(target.as_str()).execute(&mut *connection).await;
         corrected.map_err(DbError::sql("correcting the sizes of messages"))?;
     }
-    let mut changed = BTreeSet::new();
+    let mut changed = Counts::new();
     for (target, right) in corrections(connection, machine).await? {
         tracing::error!(%target, ?right, "the counters of a service were damaged, and have been corrected");
         machine.backlog.insert(target.clone(), right);
-        changed.insert(target);
+        changed.insert(target, right);
     }
-    backlog::upsert(connection, &machine.backlog, changed).await
+    backlog::upsert(connection, &changed).await
 }
 
 /// The right counters of each target whose counters are wrong. Fails if the rows are damaged: the counts would be wrong then, and

@@ -1,10 +1,10 @@
-//! The connection that writes, and its open transaction.
+//! The state that entries are applied to, and when it is written and committed.
 //!
 //! The replicated log makes every entry durable and is applied again after a crash, so the database need not commit each entry. A
 //! transaction stays open across entries, and a page that many messages change is written only once. It is committed after
 //! [`MAX_TRANSACTION_AGE`], or when it is large, or as soon as anyone reads more than a single message: a reader always sees
-//! everything that was applied before. Within the transaction, changes wait in the [`WorkingSet`], and are written after their
-//! entries have been answered.
+//! everything that was applied before. Within the transaction, changes wait in the [`WorkingSet`], and the [`WriteConnection`]
+//! writes them in the background.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
@@ -20,17 +20,17 @@ use hub_core::port::{AppliedMark, Checkpoint, Entry};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::JoinHandle;
-use tokio_util::task::TaskTracker;
 
 use super::apply::{self, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
+use super::changes::Changes;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::recount::recount;
-use super::table::{self, backlog};
+use super::table;
 use super::vacuum::{FreeBytes, Vacuum};
 use super::wal_checkpoint::{self, WalCheckpointer};
+use super::write_connection::{Commit, Session, SessionGuard, WriteConnection};
 use super::{column, database, record};
 
 /// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages that every message
@@ -51,26 +51,14 @@ const NEXT_EXPIRY: &str = "SELECT min(d.lease_end) FROM deliveries d INDEXED BY 
 #[derive(Clone)]
 pub(super) struct Writer {
     state: Arc<Mutex<State>>,
+    connection: WriteConnection,
     progress: Arc<BatchCounters>,
-    /// Writes and commits run as tasks, because a reader that gives up must not leave one half done.
-    steps: TaskTracker,
-}
-
-/// How far the changes are taken.
-#[derive(Clone, Copy)]
-enum Step {
-    /// Queries on the writing connection see them.
-    Write,
-    /// All readers see them.
-    Commit,
 }
 
 /// Counts the batches of entries.
 #[derive(Default)]
 struct BatchCounters {
     applied: AtomicU64,
-    /// Those that are committed, so that readers see them.
-    visible: AtomicU64,
     /// Those before the last call of [`Writer::shrink`].
     shrunk: AtomicU64,
 }
@@ -79,39 +67,34 @@ impl BatchCounters {
     fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
-
-    fn is_visible(&self, batches: u64) -> bool {
-        self.visible.load(Ordering::Acquire) >= batches
-    }
 }
 
 /// The replies to each entry, and their effects.
 type Applied = (Vec<Vec<Reply>>, Effects);
 
 /// The writer without an open transaction. Nothing is applied while this exists.
-pub(super) type PausedWriter = OwnedMutexGuard<State>;
+pub(super) struct PausedWriter {
+    pub(super) state: OwnedMutexGuard<State>,
+    session: SessionGuard,
+}
 
-/// The connection, and the uncommitted changes.
+/// What the applied entries have led to.
 pub(super) struct State {
-    connection: SqliteConnection,
+    connection: WriteConnection,
     mark: AppliedMark,
     machine: MachineState,
-    /// Empty while no transaction is open.
     set: WorkingSet,
     transaction: Option<OpenTransaction>,
-    checkpointer: WalCheckpointer,
-    vacuum: Vacuum,
     progress: Arc<BatchCounters>,
     /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
     /// stored one.
     poisoned: bool,
-    /// Why a write or a commit in a task failed. The next apply fails for the same reason, and ends the node.
-    failure: Option<DbError>,
     damaged: DamagedMessages,
 }
 
 /// An open transaction.
 struct OpenTransaction {
+    first_batch: u64,
     since: Timestamp,
     commands: usize,
     bytes: usize,
@@ -130,20 +113,18 @@ impl Writer {
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
         let progress = Arc::<BatchCounters>::default();
+        let connection = WriteConnection::new(connection, WalCheckpointer::open(path)?, vacuum);
         let state = State {
-            connection,
+            connection: connection.clone(),
             mark,
             machine,
             set: WorkingSet::default(),
             transaction: None,
-            checkpointer: WalCheckpointer::open(path)?,
-            vacuum,
             progress: Arc::clone(&progress),
             poisoned: false,
-            failure: None,
             damaged,
         };
-        Ok(Self { state: Arc::new(Mutex::new(state)), progress, steps: TaskTracker::new() })
+        Ok(Self { state: Arc::new(Mutex::new(state)), connection, progress })
     }
 
     /// Applies entries. They become visible when anyone reads.
@@ -153,14 +134,10 @@ impl Writer {
         entries: Vec<Entry<Command>>,
         mark: &AppliedMark,
     ) -> Result<Applied, DbError> {
-        let mut state = Arc::clone(&self.state).lock_owned().await;
+        let mut state = self.state.lock().await;
         state.begin_step()?;
         let applied = state.apply(node, entries, mark).await?;
         state.end_step();
-        if state.set.should_flush() {
-            // The replies need not wait. If this fails, the next apply reports it.
-            drop(self.spawn_step(state, Step::Write));
-        }
         Ok(applied)
     }
 
@@ -176,10 +153,10 @@ impl Writer {
     }
 
     /// The state with everything that was applied, committed or not. Fails if an earlier step did not end.
-    async fn lock_flushed(&self) -> Result<OwnedMutexGuard<State>, DbError> {
+    async fn lock(&self) -> Result<OwnedMutexGuard<State>, DbError> {
         let state = Arc::clone(&self.state).lock_owned().await;
         state.check()?;
-        if state.set.is_flushed() { Ok(state) } else { join_step(self.spawn_step(state, Step::Write)).await }
+        Ok(state)
     }
 
     /// How many messages for a target are waiting without a claim, and since when; `None` if there are none.
@@ -187,24 +164,24 @@ impl Writer {
         if !self.has_waiting(target).await {
             return Ok(None);
         }
-        let mut state = self.lock_flushed().await?;
-        let State { connection, machine, .. } = &mut *state;
+        let mut state = self.lock().await?;
+        let State { connection, machine, set, .. } = &mut *state;
         let counters = machine.backlog.get(target).copied().unwrap_or_default();
         let waiting = counters.depth.saturating_sub(counters.in_flight);
-        let head_due_at = machine.first_due(connection, target).await?;
+        let head_due_at = machine.first_due(connection, set, target).await?;
         Ok(head_due_at.map(|head_due_at| QueueStats { head_due_at, waiting }))
     }
 
     /// When the first waiting message of each target became or becomes due. Forces no commit, because it is called up to 50 times
     /// a second while messages are retried.
     pub(super) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, DbError> {
-        let targets = self.lock_flushed().await?.machine.waiting_targets();
+        let targets = self.lock().await?.machine.waiting_targets();
         let mut all = Vec::with_capacity(targets.len());
         for chunk in targets.chunks(TARGETS_PER_STEP) {
-            let mut state = self.lock_flushed().await?;
-            let State { connection, machine, .. } = &mut *state;
+            let mut state = self.lock().await?;
+            let State { connection, machine, set, .. } = &mut *state;
             for target in chunk {
-                let first = machine.first_due(connection, target).await?;
+                let first = machine.first_due(connection, set, target).await?;
                 all.extend(first.map(|first| (target.clone(), first)));
             }
         }
@@ -216,11 +193,11 @@ impl Writer {
         if self.state.lock().await.machine.backlog.get(target).is_none_or(|counters| counters.depth == 0) {
             return Ok(false);
         }
-        let mut state = self.lock_flushed().await?;
-        let State { connection, machine, .. } = &mut *state;
+        let mut state = self.lock().await?;
+        let State { connection, machine, set, .. } = &mut *state;
         // The leader's clock may be ahead of this node's.
         let now = now.max(machine.clock);
-        if machine.first_due(connection, target).await?.is_some_and(|first| first <= now) {
+        if machine.first_due(connection, set, target).await?.is_some_and(|first| first <= now) {
             return Ok(true);
         }
         drop(state);
@@ -233,12 +210,21 @@ impl Writer {
         now: Timestamp,
     ) -> Result<(BTreeSet<ServiceName>, Option<Timestamp>), DbError> {
         let during = "looking for expired claims";
-        let mut state = self.lock_flushed().await?;
-        let rows = sqlx::query(EXPIRED).bind(now.as_millis()).fetch_all(&mut state.connection).await;
+        let mut state = self.lock().await?;
+        let State { connection, machine, set, .. } = &mut *state;
+        let first = machine.scanner(connection, set).first_lease_end().await?;
+        if first.is_none_or(|first| first > now) {
+            return Ok((BTreeSet::new(), first));
+        }
+        // They may be too many for the working set.
+        if state.transaction.is_some() {
+            state.start_write(WorkingSet::take_all).await?;
+        }
+        let mut session = self.connection.lock().await?;
+        let rows = sqlx::query(EXPIRED).bind(now.as_millis()).fetch_all(session.sql()).await;
         let targets = rows.map_err(DbError::sql(during))?;
         let targets = targets.iter().map(|row| column::parse(row, "target")).collect::<Result<_, _>>()?;
-        let next =
-            sqlx::query_scalar(NEXT_EXPIRY).bind(now.as_millis()).fetch_one(&mut state.connection).await;
+        let next = sqlx::query_scalar(NEXT_EXPIRY).bind(now.as_millis()).fetch_one(session.sql()).await;
         let next: Option<i64> = next.map_err(DbError::sql(during))?;
         Ok((targets, next.map(Timestamp::from_millis)))
     }
@@ -246,31 +232,31 @@ impl Writer {
     /// Makes everything applied before this call visible to readers.
     pub(super) async fn make_visible(&self) -> Result<(), DbError> {
         let applied = self.progress.applied();
-        if self.progress.is_visible(applied) {
+        if self.connection.has_committed(applied) {
             return Ok(());
         }
-        let state = Arc::clone(&self.state).lock_owned().await;
+        let mut state = self.lock().await?;
         // Readers that have waited together share one commit.
-        if self.progress.is_visible(applied) {
-            return Ok(());
+        if state.transaction.as_ref().is_some_and(|transaction| transaction.first_batch <= applied) {
+            state.start_commit().await?;
         }
-        join_step(self.spawn_step(state, Step::Commit)).await.map(drop)
+        drop(state);
+        self.connection.lock().await.map(drop)
     }
 
     /// Answers for a message that the open transaction has changed, without a write or a commit. For all others, the caller
     /// continues with the committed state, so that readers of old messages do not hold up the entries.
     pub(super) async fn record(&self, id: MessageId) -> Result<ControlFlow<Option<Record>>, DbError> {
-        if self.progress.is_visible(self.progress.applied()) {
+        if self.connection.has_committed(self.progress.applied()) {
             return Ok(ControlFlow::Continue(()));
         }
-        let mut state = self.state.lock().await;
-        state.check()?;
+        let mut state = self.lock().await?;
         let State { connection, set, damaged, .. } = &mut *state;
         if !set.has_changed(id) {
             return Ok(ControlFlow::Continue(()));
         }
         let found = match set.unwritten_record(id) {
-            None => record::with_attempts(connection, id, damaged).await?,
+            None => record::with_attempts(connection.lock().await?.sql(), id, damaged).await?,
             unwritten => unwritten,
         };
         Ok(ControlFlow::Break(found.map(|record| set.overlay(record))))
@@ -281,13 +267,7 @@ impl Writer {
         &self,
         ids: &[MessageId],
     ) -> Result<(HashMap<MessageId, Message>, Vec<MessageId>), DbError> {
-        let mut state = self.state.lock().await;
-        state.check()?;
-        let State { connection, set, damaged, .. } = &mut *state;
-        let MessageLocations { unwritten, written, committed } = set.locate(ids);
-        let mut found = record::messages(connection, &written, damaged).await?;
-        found.extend(unwritten.into_iter().map(|message| (message.id, message.to_message())));
-        Ok((found, committed))
+        self.lock().await?.uncommitted_messages(ids).await
     }
 
     /// Like [`Self::uncommitted_messages`], for their summaries.
@@ -295,12 +275,14 @@ impl Writer {
         &self,
         ids: &[MessageId],
     ) -> Result<(HashMap<MessageId, Summary>, Vec<MessageId>), DbError> {
-        let mut state = self.state.lock().await;
-        state.check()?;
+        let mut state = self.lock().await?;
         let State { connection, set, .. } = &mut *state;
-        let MessageLocations { unwritten, written, committed } = set.locate(ids);
-        let mut found = record::summaries(connection, &written).await?;
-        found.extend(unwritten.into_iter().map(|message| (message.id, initial_summary(message))));
+        let MessageLocations { cached, written, committed } = set.locate(ids);
+        let mut found = HashMap::new();
+        if !written.is_empty() {
+            found = record::summaries(connection.lock().await?.sql(), &written).await?;
+        }
+        found.extend(cached.into_iter().map(|message| (message.id, initial_summary(message))));
         for (id, summary) in &mut found {
             set.overlay_summary(*id, summary);
         }
@@ -313,8 +295,8 @@ impl Writer {
         if self.progress.shrunk.swap(applied, Ordering::Relaxed) != applied {
             return Ok(());
         }
-        let mut paused = self.pause().await?;
-        let State { connection, checkpointer, vacuum, .. } = &mut *paused;
+        let mut paused = self.commit().await?;
+        let Session { connection, checkpointer, vacuum, .. } = &mut *paused.session;
         // A file of an earlier version that was too large to rewrite keeps its pages.
         if database::pragma(connection, "PRAGMA auto_vacuum").await? == 0 {
             return Ok(());
@@ -331,44 +313,30 @@ impl Writer {
 
     /// Commits, and begins to write everything to the database file. Entries are applied again before that has ended.
     pub(super) async fn begin_checkpoint(&self) -> Result<Checkpoint, DbError> {
-        let mut paused = self.pause().await?;
-        let synced = paused.checkpointer.sync(&self.steps);
-        let mark = paused.mark.clone();
+        let mut paused = self.commit().await?;
+        let synced = paused.session.checkpointer.sync(&self.connection.tasks);
+        let mark = paused.state.mark.clone();
         Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
     }
 
     /// Commits, and waits until nothing writes to the database file any more.
     pub(super) async fn close(&self) -> Result<(), DbError> {
-        self.pause().await?.checkpointer.wait_idle().await
+        self.pause().await?.session.checkpointer.wait_idle().await
     }
 
     /// Commits the open transaction, and lets none begin while the result exists.
+    async fn commit(&self) -> Result<PausedWriter, DbError> {
+        let mut state = self.lock().await?;
+        state.start_commit().await?;
+        Ok(PausedWriter { session: self.connection.lock().await?, state })
+    }
+
+    /// Like [`Self::commit`], for a repair or a copy, which may change any row.
     pub(super) async fn pause(&self) -> Result<PausedWriter, DbError> {
-        join_step(self.spawn_step(Arc::clone(&self.state).lock_owned().await, Step::Commit)).await
+        let mut paused = self.commit().await?;
+        paused.state.set = WorkingSet::default();
+        Ok(paused)
     }
-
-    fn spawn_step(&self, mut state: OwnedMutexGuard<State>, step: Step) -> RunningStep {
-        self.steps.spawn(async move {
-            state.begin_step()?;
-            let done = match step {
-                Step::Write => state.write().await,
-                Step::Commit => state.commit().await,
-            };
-            if let Err(error) = done {
-                return Err(state.failure.insert(error).duplicate());
-            }
-            state.end_step();
-            Ok(state)
-        })
-    }
-}
-
-/// A step that holds the state, and returns it. If this is dropped, the step goes on, and releases the state at its end.
-type RunningStep = JoinHandle<Result<OwnedMutexGuard<State>, DbError>>;
-
-async fn join_step(step: RunningStep) -> Result<OwnedMutexGuard<State>, DbError> {
-    let during = "writing the applied entries";
-    step.await.map_err(|error| DbError::File { during, source: std::io::Error::other(error) })?
 }
 
 impl State {
@@ -376,17 +344,9 @@ impl State {
         &self.mark
     }
 
-    /// The connection, with which tests damage the database.
-    #[cfg(test)]
-    pub(super) const fn connection(&mut self) -> &mut SqliteConnection {
-        &mut self.connection
-    }
-
     /// Fails if an earlier step did not end.
     fn check(&self) -> Result<(), DbError> {
-        if let Some(failure) = &self.failure {
-            return Err(failure.duplicate());
-        }
+        self.connection.check()?;
         if self.poisoned {
             let source = std::io::Error::other("an earlier failure left the state unknown");
             return Err(DbError::File { during: "applying", source });
@@ -415,63 +375,89 @@ impl State {
         let commands = entries.iter().flat_map(|entry| &entry.commands);
         let (count, bytes) = commands
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
-        if self.transaction.is_none() {
-            let begin = sqlx::query("BEGIN IMMEDIATE").execute(&mut self.connection);
-            begin.await.map_err(DbError::sql("beginning to apply"))?;
-        }
         let Self { connection, machine, set, .. } = self;
         let (replies, mut effects) = apply::entries(connection, machine, set, node, entries).await?;
         // A reader would have to commit first, so read the messages to deliver here.
         for grant in &mut effects.granted {
             let ids: Vec<MessageId> = grant.claims.iter().map(|claim| claim.message).collect();
-            grant.messages = record::messages(&mut self.connection, &ids, &self.damaged).await?;
+            (grant.messages, _) = self.uncommitted_messages(&ids).await?;
         }
         self.mark = mark.clone();
-        self.progress.applied.fetch_add(1, Ordering::AcqRel);
+        let first_batch = self.progress.applied.fetch_add(1, Ordering::AcqRel) + 1;
         let clock = self.machine.clock;
-        let transaction =
-            self.transaction.get_or_insert(OpenTransaction { since: clock, commands: 0, bytes: 0 });
+        let transaction = self.transaction.get_or_insert(OpenTransaction {
+            first_batch,
+            since: clock,
+            commands: 0,
+            bytes: 0,
+        });
         transaction.commands += count;
         transaction.bytes += bytes;
         if clock.since(transaction.since) >= MAX_TRANSACTION_AGE
             || transaction.commands >= MAX_TRANSACTION_COMMANDS
             || transaction.bytes >= MAX_TRANSACTION_BYTES
         {
-            self.commit().await?;
+            self.start_commit().await?;
+        } else if self.set.advance_writable(clock) {
+            self.start_write(WorkingSet::take_writable).await?;
         }
         Ok((replies, effects))
     }
 
-    async fn write(&mut self) -> Result<(), DbError> {
-        self.set.flush(&mut self.connection).await?;
+    async fn uncommitted_messages(
+        &self,
+        ids: &[MessageId],
+    ) -> Result<(HashMap<MessageId, Message>, Vec<MessageId>), DbError> {
+        let MessageLocations { cached, written, committed } = self.set.locate(ids);
+        let mut found = HashMap::new();
+        if !written.is_empty() {
+            found = record::messages(self.connection.lock().await?.sql(), &written, &self.damaged).await?;
+        }
+        found.extend(cached.into_iter().map(|message| (message.id, message.to_message())));
+        Ok((found, committed))
+    }
+
+    /// Starts a write once the last one has ended, which bounds the changes in memory. Cancel safe.
+    async fn start_write(&mut self, take: fn(&mut WorkingSet) -> Changes) -> Result<(), DbError> {
+        let session = self.connection.lock().await?;
+        self.connection.spawn_write(session, take(&mut self.set), None);
         self.set.trim();
         Ok(())
     }
 
-    async fn commit(&mut self) -> Result<(), DbError> {
+    /// Like [`Self::start_write`], for all changes and their commit.
+    async fn start_commit(&mut self) -> Result<(), DbError> {
+        let session = self.connection.lock().await?;
         let Some(transaction) = self.transaction.take() else { return Ok(()) };
-        // Between two transactions, a repair or a copy may change any row.
-        let mut set = std::mem::take(&mut self.set);
-        set.flush(&mut self.connection).await?;
-        backlog::upsert(&mut self.connection, &self.machine.backlog, set.dirty_counters).await?;
-        table::machine::write_mark(&mut self.connection, &self.mark, &self.machine).await?;
-        let commit = sqlx::query("COMMIT").execute(&mut self.connection);
-        commit.await.map_err(DbError::sql("committing the applied entries"))?;
-        self.progress.visible.store(self.progress.applied(), Ordering::Release);
-        if self.checkpointer.after_commit(transaction.commands)? {
-            wal_checkpoint::checkpoint(&mut self.connection).await?;
-        }
-        self.vacuum.after_commit(&mut self.connection, self.machine.clock).await
+        let changes = self.set.take_all();
+        let commit = Commit {
+            mark: self.mark.clone(),
+            machine: self.machine.to_commit(self.set.begin_commit()),
+            commands: transaction.commands,
+            batches: self.progress.applied(),
+        };
+        self.connection.spawn_write(session, changes, Some(commit));
+        self.set.trim();
+        Ok(())
+    }
+}
+
+impl PausedWriter {
+    /// The connection, with which tests damage the database.
+    #[cfg(test)]
+    pub(super) fn connection(&mut self) -> &mut SqliteConnection {
+        self.session.sql()
     }
 
     /// Switches to another database; returns the connection to the old one.
     pub(super) async fn switch(&mut self, path: &Path) -> Result<SqliteConnection, DbError> {
-        self.checkpointer.wait_idle().await?;
-        self.checkpointer = WalCheckpointer::open(path)?;
+        let Self { state, session } = self;
+        session.checkpointer.wait_idle().await?;
+        session.checkpointer = WalCheckpointer::open(path)?;
         let mut connection = database::open_writer(path).await?;
-        (self.mark, self.machine) = table::machine::read_state(&mut connection).await?;
-        recount(&mut connection, &mut self.machine).await?;
-        self.vacuum.measure(&mut connection).await?;
-        Ok(std::mem::replace(&mut self.connection, connection))
+        (state.mark, state.machine) = table::machine::read_state(&mut connection).await?;
+        recount(&mut connection, &mut state.machine).await?;
+        session.vacuum.measure(&mut connection).await?;
+        Ok(std::mem::replace(session.sql(), connection))
     }
 }

@@ -27,7 +27,7 @@ impl Applier<'_> {
             delivery.error = None;
         });
         self.end(id, FinalState::new(next));
-        self.set.attempts.push((id, attempt));
+        self.set.push_attempt(id, attempt);
         AckOutcome::Delivered
     }
 }

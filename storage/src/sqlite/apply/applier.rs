@@ -10,16 +10,17 @@ use hub_core::invariant;
 use hub_core::message::{Status, Transition};
 use hub_core::port::BacklogLimits;
 use hub_core::time::Timestamp;
-use sqlx::SqliteConnection;
 use uuid::Uuid;
 
 use super::Effects;
+use super::scan::Scanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog::Counters;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease, TargetKey, UNREPORTED_ERROR};
-use crate::sqlite::table::messages::{MessageState, RowUpdate};
+use crate::sqlite::table::messages::RowUpdate;
+use crate::sqlite::write_connection::WriteConnection;
 
 /// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse everything.
 pub(super) fn decrease(counter: &mut u64, by: u64) {
@@ -44,20 +45,6 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) is_marked_v0_3: bool,
 }
 
-/// One message of the working set.
-#[derive(Debug)]
-pub(super) struct CachedMessage {
-    pub(super) seq: i64,
-    /// `None` when only its delivery row was needed.
-    pub(super) state: Option<MessageState>,
-    pub(super) delivery: Option<DeliveryRow>,
-    /// Whether a row of `deliveries` existed at the last flush.
-    pub(super) delivery_stored: bool,
-    /// Whether `delivery` differs from the stored row.
-    pub(super) dirty: bool,
-    pub(super) update: Option<RowUpdate>,
-}
-
 /// How an open message ends.
 pub(super) struct FinalState {
     pub(super) status: Status,
@@ -74,7 +61,7 @@ impl FinalState {
 
 /// Everything that the commands of one batch work on.
 pub(super) struct Applier<'a> {
-    pub(super) connection: &'a mut SqliteConnection,
+    pub(super) connection: &'a WriteConnection,
     pub(super) machine: &'a mut MachineState,
     pub(super) set: &'a mut WorkingSet,
     pub(super) node: NodeId,
@@ -103,60 +90,38 @@ impl Applier<'_> {
 
     /// Writes all changes so far, so that later queries see them.
     pub(super) async fn flush(&mut self) -> Result<(), DbError> {
-        self.set.flush(self.connection).await
+        let mut session = self.connection.transaction().await?;
+        self.set.take_all().write(session.sql()).await
     }
 
-    /// Adds a row found by a query to the set, unless the set has a newer one.
-    pub(super) fn cache_delivery(&mut self, delivery: DeliveryRow) -> MessageId {
-        let id = delivery.id;
-        self.set.messages.entry(id).or_insert_with(|| CachedMessage {
-            seq: delivery.seq,
-            state: None,
-            delivery: Some(delivery),
-            delivery_stored: true,
-            dirty: false,
-            update: None,
-        });
-        id
+    pub(super) fn scanner(&mut self) -> Scanner<'_> {
+        self.machine.scanner(self.connection, self.set)
     }
 
     /// The status of a message in the set; `None` if it does not exist, or if it is not open and was not loaded whole.
     pub(super) fn status(&self, id: MessageId) -> Option<Status> {
-        let cached = self.set.messages.get(&id)?;
+        let cached = self.set.get(id)?;
         cached
-            .delivery
-            .as_ref()
+            .delivery()
             .map(|delivery| delivery.status)
             .or_else(|| cached.state.as_ref().map(|state| state.status))
     }
 
-    /// Marks a message for the next flush.
+    /// Marks a message for a later write.
     pub(super) fn mark_dirty(&mut self, id: MessageId) {
-        if let Some(cached) = self.set.messages.get_mut(&id)
-            && !cached.dirty
-        {
-            cached.dirty = true;
-            self.set.dirty.push(id);
-        }
+        self.set.mark_dirty(id, self.clock());
     }
 
     /// Changes an open message.
     pub(super) fn update_delivery(&mut self, id: MessageId, change: impl FnOnce(&mut DeliveryRow)) {
-        if let Some(delivery) = self.set.messages.get_mut(&id).and_then(|cached| cached.delivery.as_mut()) {
-            change(delivery);
-            self.mark_dirty(id);
-        }
+        self.set.update_delivery(id, self.clock(), change);
     }
 
     /// Ends an open message. Returns `false` and changes nothing if it is not open.
     pub(super) fn end(&mut self, id: MessageId, final_state: FinalState) -> bool {
         let clock = self.clock();
-        let Some(cached) = self.set.messages.get_mut(&id) else { return false };
-        let Some(delivery) = cached.delivery.take() else { return false };
-        if !cached.dirty {
-            cached.dirty = true;
-            self.set.dirty.push(id);
-        }
+        let Some(delivery) = self.set.replace_delivery(id, None, clock) else { return false };
+        let Some(cached) = self.set.get_mut(id) else { return false };
         let update = RowUpdate {
             seq: cached.seq,
             status: final_state.status,
@@ -198,15 +163,11 @@ impl Applier<'_> {
 
     /// Gives a released or replayed message its delivery row, and counts it in its target's backlog.
     pub(super) fn reopen(&mut self, delivery: DeliveryRow) {
-        let id = delivery.id;
         self.update_counters(&delivery.target, |counters| {
             counters.depth += 1;
             counters.bytes += delivery.bytes;
         });
-        if let Some(cached) = self.set.messages.get_mut(&id) {
-            cached.delivery = Some(delivery);
-        }
-        self.mark_dirty(id);
+        self.set.replace_delivery(delivery.id, Some(delivery), self.clock());
     }
 
     /// Claims an open, unclaimed message.
@@ -263,7 +224,7 @@ impl Applier<'_> {
             (Transition::Release, UNREPORTED_ERROR)
         };
         if self.requeue(id, transition, None) {
-            self.set.attempts.push((id, attempt));
+            self.set.push_attempt(id, attempt);
             self.update_delivery(id, |delivery| {
                 delivery.may_have_arrived = true;
                 delivery.retry_count = delivery.retry_count.saturating_add(u32::from(is_consumer));
@@ -273,28 +234,10 @@ impl Applier<'_> {
     }
 }
 
-const SELECT_FIRST_WAITING: &str = "SELECT min((SELECT min(d.due) FROM deliveries d INDEXED BY deliveries_due \
-      WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL)) \
-     FROM (SELECT 0 AS priority UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 \
-      UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9) p";
-
-/// When the first waiting message of a target became or becomes due. Those behind the head of an ordering key do not count.
-async fn first_waiting(
-    connection: &mut SqliteConnection,
-    target: &ServiceName,
-) -> Result<Option<Timestamp>, DbError> {
-    let found: Option<i64> = sqlx::query_scalar(SELECT_FIRST_WAITING)
-        .bind(target.as_str().to_owned())
-        .fetch_one(connection)
-        .await
-        .map_err(DbError::sql("looking for the first waiting message"))?;
-    Ok(found.map(Timestamp::from_millis).filter(|due| *due < Timestamp::MAX))
-}
-
 /// How long the first ready message of a target has been waiting, for the age limit of backlogs.
 ///
-/// The answer is one index lookup in the database for each priority. It is not looked up for every message: a lower bound in
-/// memory is enough until the bound itself reaches the age limit. The decision depends only on the database, so every node
+/// The answer is one index lookup for each priority. It is not looked up for every message: a lower bound in
+/// memory is enough until the bound itself reaches the age limit. The decision depends only on the messages, so every node
 /// decides the same, regardless of what it has in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct FirstDueBound {
@@ -311,6 +254,22 @@ impl FirstDueBound {
 }
 
 impl MachineState {
+    pub(in crate::sqlite) const fn scanner<'a>(
+        &'a self,
+        connection: &'a WriteConnection,
+        set: &'a mut WorkingSet,
+    ) -> Scanner<'a> {
+        Scanner { connection, set, backlog: &self.backlog }
+    }
+
+    /// What a commit stores: the state with the counters of the `changed` targets.
+    pub(in crate::sqlite) fn to_commit(&self, changed: BTreeSet<ServiceName>) -> Self {
+        let counters = changed
+            .into_iter()
+            .filter_map(|target| self.backlog.get(&target).map(|counters| (target, *counters)));
+        Self { backlog: counters.collect(), first_due_bounds: HashMap::new(), ..*self }
+    }
+
     /// Records that a message of the target now waits, until `due` and then in the queue.
     fn record_waiting(&mut self, target: &ServiceName, due: Timestamp) {
         if let Some(waiting) = self.first_due_bounds.get_mut(target)
@@ -335,17 +294,18 @@ impl MachineState {
         waiting.map(|(target, _)| target.clone()).collect()
     }
 
-    /// When the first waiting message of a target became or becomes due; `None` if none is waiting. It is looked up in the
-    /// database, which must hold all changes so far, unless it is in memory.
+    /// When the first waiting message of a target became or becomes due; `None` if none is waiting.
     pub(in crate::sqlite) async fn first_due(
         &mut self,
-        connection: &mut SqliteConnection,
+        connection: &WriteConnection,
+        set: &mut WorkingSet,
         target: &ServiceName,
     ) -> Result<Option<Timestamp>, DbError> {
         if let Some(waiting) = self.first_due_bounds.get(target).filter(|waiting| waiting.exact) {
             return Ok((waiting.floor < Timestamp::MAX).then_some(waiting.floor));
         }
-        let first = first_waiting(connection, target).await?;
+        let first =
+            self.scanner(connection, set).first_due(target).await?.into_iter().map(|(_, due)| due).min();
         let floor = first.unwrap_or(Timestamp::MAX);
         self.first_due_bounds.insert(target.clone(), FirstDueBound { floor, exact: true });
         Ok(first)
@@ -382,18 +342,8 @@ impl Applier<'_> {
             }
         }
         for target in stale {
-            let floor = self.query_first_due(&target).await?;
-            self.machine.first_due_bounds.insert(target, FirstDueBound { floor, exact: true });
+            self.machine.first_due(self.connection, self.set, &target).await?;
         }
         Ok(())
-    }
-
-    async fn query_first_due(&mut self, target: &ServiceName) -> Result<Timestamp, DbError> {
-        let counters = self.machine.backlog.get(target);
-        if counters.is_none_or(|counters| counters.depth == counters.in_flight) {
-            return Ok(Timestamp::MAX);
-        }
-        self.flush().await?;
-        Ok(first_waiting(self.connection, target).await?.unwrap_or(Timestamp::MAX))
     }
 }

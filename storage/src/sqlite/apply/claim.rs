@@ -1,12 +1,12 @@
 //! The life of a claim: granted, then settled or expired.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Attempt, Priority, Status, Transition, priority_ranges};
+use hub_core::message::{Attempt, Status, Transition, priority_ranges};
 use hub_core::port::Take;
 use hub_core::time::Timestamp;
 
@@ -15,38 +15,13 @@ use super::applier::{Applier, FinalState};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{ClaimDue, ClaimOne, GrantedClaim};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries::{self, Lease};
+use crate::sqlite::table::deliveries::Lease;
 
 /// Maximum number of expired leases that one command handles.
 const MAX_EXPIRED_LEASES: u32 = 1_000;
 
 /// Maximum number of messages that one command ends.
 const MAX_ENDED_MESSAGES: usize = 1_000;
-
-/// Due messages of a target, by the time they became due. The query covers one range of one priority at a time, so that it
-/// scans that part of the index and stops. A sort would read the whole backlog, which may be millions of messages.
-static SELECT_DUE: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "SELECT {} FROM deliveries d INDEXED BY deliveries_due \
-         WHERE d.target = ?1 AND d.priority = ?2 AND d.owner IS NULL AND d.due >= ?3 AND d.due < ?4 \
-         ORDER BY d.due, d.id LIMIT +?5",
-        deliveries::select_all()
-    )
-});
-
-static SELECT_EXPIRED_LEASES: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "SELECT {} FROM deliveries d INDEXED BY deliveries_lease \
-         WHERE d.owner IS NOT NULL AND d.lease_end <= ?1 ORDER BY d.lease_end, d.id LIMIT +?2",
-        deliveries::select_all()
-    )
-});
-
-/// When the first due message of each priority of a target became due.
-const SELECT_FIRST_DUE: &str = "SELECT p.priority AS priority, (SELECT min(d.due) FROM deliveries d INDEXED BY deliveries_due \
-      WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL AND d.due <= ?2) AS due FROM \
-     (SELECT 9 AS priority UNION ALL SELECT 8 UNION ALL SELECT 7 UNION ALL SELECT 6 UNION ALL SELECT 5 \
-      UNION ALL SELECT 4 UNION ALL SELECT 3 UNION ALL SELECT 2 UNION ALL SELECT 1 UNION ALL SELECT 0) p";
 
 /// The progress of one command through the targets.
 struct ClaimProgress {
@@ -72,7 +47,7 @@ impl Applier<'_> {
         claim: ClaimDue,
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
-        self.prepare_claims().await?;
+        self.expire_leases(MAX_EXPIRED_LEASES).await?;
         let mut wants: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
         for want in &claim.free_slots {
             let entry = wants.entry(want.target.clone()).or_insert((0, want.lease));
@@ -93,19 +68,10 @@ impl Applier<'_> {
         take: Take,
         aging_interval: Duration,
     ) -> Result<Vec<GrantedClaim>, DbError> {
-        self.prepare_claims().await?;
+        self.expire_leases(MAX_EXPIRED_LEASES).await?;
         let mut progress = ClaimProgress::new(NodeId::CONSUMER, 0, aging_interval, take.max_bytes);
         self.claim_for_target(&take.target, take.count, take.lease, &mut progress).await?;
         Ok(progress.granted)
-    }
-
-    /// Lets queries see every message that can be claimed, including those whose leases have expired.
-    async fn prepare_claims(&mut self) -> Result<(), DbError> {
-        self.flush().await?;
-        if self.expire_leases(MAX_EXPIRED_LEASES).await? > 0 {
-            self.flush().await?;
-        }
-        Ok(())
     }
 
     /// Claims the message that the command names, if it is due and unclaimed.
@@ -141,8 +107,8 @@ impl Applier<'_> {
 
     /// Removes claims whose leases have expired; returns how many.
     pub(super) async fn expire_leases(&mut self, limit: u32) -> Result<usize, DbError> {
-        let query = sqlx::query(SELECT_EXPIRED_LEASES.as_str()).bind(self.clock().as_millis()).bind(limit);
-        let expired = self.load_deliveries(query).await?;
+        let clock = self.clock();
+        let expired = self.scanner().expired_leases(clock, limit).await?;
         for id in &expired {
             self.expire_lease(*id);
         }
@@ -172,15 +138,11 @@ impl Applier<'_> {
             lease_end: clock.plus(duration),
         };
         let mut left = count;
-        for range in priority_ranges(&self.first_due(target).await?, progress.aging_interval, clock) {
+        let mut first_due = self.scanner().first_due(target).await?;
+        first_due.retain(|(_, due)| *due <= clock);
+        for range in priority_ranges(&first_due, progress.aging_interval, clock) {
             while left > 0 {
-                let due = sqlx::query(SELECT_DUE.as_str())
-                    .bind(target.as_str().to_owned())
-                    .bind(range.priority.get())
-                    .bind(range.from.as_millis())
-                    .bind(range.until.as_millis())
-                    .bind(left);
-                let found = self.load_deliveries(due).await?;
+                let found = self.scanner().waiting(target, range, left).await?;
                 let before = progress.end_budget;
                 for id in &found {
                     let bytes = self.set.delivery(*id).map_or(0, |delivery| delivery.bytes);
@@ -193,11 +155,10 @@ impl Applier<'_> {
                         left -= 1;
                     }
                 }
+                // Only messages that ended have made room for others.
                 if progress.end_budget == before {
                     break;
                 }
-                // Messages that ended made room for others.
-                self.flush().await?;
             }
         }
         if progress.end_budget == 0 && left > 0 {
@@ -226,22 +187,6 @@ impl Applier<'_> {
             lease_end: lease.lease_end,
             retry_count,
         })
-    }
-
-    async fn first_due(&mut self, target: &ServiceName) -> Result<Vec<(Priority, Timestamp)>, DbError> {
-        let rows = sqlx::query(SELECT_FIRST_DUE)
-            .bind(target.as_str().to_owned())
-            .bind(self.clock().as_millis())
-            .fetch_all(&mut *self.connection)
-            .await
-            .map_err(DbError::sql("looking for due messages"))?;
-        let mut first = Vec::new();
-        for row in &rows {
-            if let Some(due) = column::optional_time(row, "due")? {
-                first.push((column::priority(row, "priority")?, due));
-            }
-        }
-        Ok(first)
     }
 
     /// Returns `true` for each settlement that took effect, now or earlier (if it is a repeat).
@@ -286,7 +231,7 @@ impl Applier<'_> {
             SettleOutcome::Extend { until } => self.extend(id, until),
         };
         if done && let Some(attempt) = settlement.attempt {
-            self.set.attempts.push((id, Attempt { number: settlement.claim.attempt, ..attempt }));
+            self.set.push_attempt(id, Attempt { number: settlement.claim.attempt, ..attempt });
         }
         done
     }
@@ -340,9 +285,7 @@ impl Applier<'_> {
                 && started_at == attempt.started_at.as_millis()
                 && outcome == attempt.outcome.as_str()
         };
-        let waiting =
-            self.set.attempts.iter().rfind(|(of, other)| *of == id && other.number == claim.attempt);
-        if let Some((_, other)) = waiting {
+        if let Some(other) = self.set.attempts(id).iter().rfind(|other| other.number == claim.attempt) {
             return Ok(same(other.node.0, other.started_at.as_millis(), other.outcome.as_str()));
         }
         let query = "SELECT node AS node, started_at AS started_at, outcome AS outcome FROM attempts \
@@ -350,7 +293,7 @@ impl Applier<'_> {
         let row = sqlx::query(query)
             .bind(blob(id))
             .bind(claim.attempt)
-            .fetch_optional(&mut *self.connection)
+            .fetch_optional(self.connection.lock().await?.sql())
             .await
             .map_err(DbError::sql("reading an attempt"))?;
         let Some(row) = row else { return Ok(false) };

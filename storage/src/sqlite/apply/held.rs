@@ -38,10 +38,11 @@ impl Applier<'_> {
     /// Releases a message for delivery. The time it was held does not count towards its age or its waiting time.
     fn release(&mut self, id: MessageId) -> Option<Status> {
         let clock = self.clock();
-        let cached = self.set.messages.get_mut(&id)?;
+        let cached = self.set.get_mut(id)?;
         let state = cached.state.as_mut()?;
         let status = state.status.after(Transition::Unhold, false)?;
         state.status = status;
+        cached.has_hold_ended = true;
         let key = state.ordering_key.clone();
         let mut delivery = DeliveryRow {
             id,
@@ -62,7 +63,6 @@ impl Applier<'_> {
             position: None,
         };
         self.enqueue(&mut delivery, key);
-        self.set.ended_holds.push(id);
         self.reopen(delivery);
         Some(status)
     }
@@ -70,10 +70,11 @@ impl Applier<'_> {
     /// Ends a held message without delivery.
     fn end_held(&mut self, id: MessageId, transition: Transition, error: Option<Arc<str>>) -> Option<Status> {
         let clock = self.clock();
-        let cached = self.set.messages.get_mut(&id)?;
+        let cached = self.set.get_mut(id)?;
         let state = cached.state.as_mut()?;
         let status = state.status.after(transition, false)?;
         state.status = status;
+        cached.has_hold_ended = true;
         state.error.clone_from(&error);
         cached.update = Some(RowUpdate {
             seq: cached.seq,
@@ -86,7 +87,6 @@ impl Applier<'_> {
             error,
             last_request: None,
         });
-        self.set.ended_holds.push(id);
         self.effects.ended.push(id);
         self.mark_dirty(id);
         Some(status)
@@ -95,11 +95,11 @@ impl Applier<'_> {
     /// Ends held messages that have expired; returns how many.
     pub(super) async fn expire_held(&mut self, sweep: &Sweep) -> Result<usize, DbError> {
         let ended = sqlx::query(SELECT_EXPIRED).bind(self.clock().as_millis()).bind(sweep.limit);
-        let rows = ended.fetch_all(&mut *self.connection).await;
+        let rows = ended.fetch_all(self.connection.lock().await?.sql()).await;
         let rows = rows.map_err(DbError::sql("looking for held messages that have expired"))?;
         let ids = rows.iter().map(|row| column::message_id(row, "id"));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
-        let unknown: Vec<_> = ids.iter().copied().filter(|id| !self.set.messages.contains_key(id)).collect();
+        let unknown: Vec<_> = ids.iter().copied().filter(|id| self.set.get(*id).is_none()).collect();
         self.load_messages(&unknown).await?;
         for id in &ids {
             self.end_held(*id, Transition::Expire, sweep.marks_unreleased.then(|| NEVER_RELEASED.into()));
@@ -110,7 +110,7 @@ impl Applier<'_> {
     /// When the next held message expires.
     pub(super) async fn next_held_expiry(&mut self) -> Result<Option<Timestamp>, DbError> {
         let next: Option<i64> = sqlx::query_scalar(SELECT_NEXT_EXPIRY)
-            .fetch_one(&mut *self.connection)
+            .fetch_one(self.connection.lock().await?.sql())
             .await
             .map_err(DbError::sql("looking for the next expiry of a held message"))?;
         Ok(next.map(Timestamp::from_millis))
@@ -119,7 +119,7 @@ impl Applier<'_> {
     pub(super) async fn prune_archive(&mut self, old: PruneArchive) -> Result<(), DbError> {
         self.flush().await?;
         let gone = sqlx::query(PRUNE_ARCHIVE).bind(old.before.as_millis()).bind(old.limit);
-        let gone = gone.execute(&mut *self.connection).await;
+        let gone = gone.execute(self.connection.transaction().await?.sql()).await;
         gone.map(drop).map_err(DbError::sql("deleting old transactions"))
     }
 }

@@ -8,7 +8,8 @@ use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits};
 use hub_core::time::Timestamp;
 
-use super::applier::{Applier, CachedMessage};
+use super::applier::Applier;
+use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
@@ -117,7 +118,7 @@ impl Applier<'_> {
 
     /// The response to a message that already exists, by its id or by its caller's key; `None` if it is new.
     fn check_duplicate(&self, message: &NewMessage) -> Option<AcceptResult> {
-        if let Some(state) = self.set.messages.get(&message.id).and_then(|cached| cached.state.as_ref()) {
+        if let Some(state) = self.set.get(message.id).and_then(|cached| cached.state.as_ref()) {
             return Some(Ok(accepted(message, state.created_at, false)));
         }
         let key = message.idempotency.as_ref()?;
@@ -153,18 +154,12 @@ impl Applier<'_> {
         self.machine.next_seq += 1;
         self.store_key(&message);
         let response = accepted(&message, message.created_at, false);
-        let state = Some(MessageState::new(&message));
         self.update_counters(&message.target, |counters| counters.accepted_total += 1);
         // A held message has no delivery row, and does not count towards a backlog.
         let delivery =
             message.hold.is_none().then(|| self.new_delivery(&message, seq, claim.as_ref(), virtual_time));
-        let dirty = delivery.is_some();
-        self.set.dirty.extend(dirty.then_some(message.id));
-        self.set.messages.insert(
-            message.id,
-            CachedMessage { seq, state, delivery, delivery_stored: false, dirty, update: None },
-        );
-        self.set.inserts.push((seq, message));
+        self.set.insert(response.id, CachedMessage::new(seq, message, delivery));
+        self.mark_dirty(response.id);
         response
     }
 
@@ -188,18 +183,12 @@ impl Applier<'_> {
             counters.accepted_total += 1;
             counters.dead_letters += 1;
         });
-        let cached = CachedMessage {
-            seq,
-            state: Some(state),
-            delivery: None,
-            delivery_stored: false,
-            dirty: true,
-            update: Some(update),
-        };
-        self.set.messages.insert(message.id, cached);
-        self.set.dirty.push(message.id);
         let response = Accepted { status, ..accepted(&message, message.created_at, false) };
-        self.set.inserts.push((seq, message));
+        let mut cached = CachedMessage::new(seq, message, None);
+        cached.state = Some(state);
+        cached.update = Some(update);
+        self.set.insert(response.id, cached);
+        self.mark_dirty(response.id);
         response
     }
 

@@ -7,8 +7,8 @@ use hub_core::id::MessageId;
 use hub_core::port::Entry;
 use uuid::Uuid;
 
-use super::applier::{Applier, CachedMessage};
-use super::working_set::WorkingSet;
+use super::applier::Applier;
+use super::working_set::CachedMessage;
 use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::column;
 use crate::sqlite::command::Command;
@@ -96,28 +96,26 @@ impl Applier<'_> {
     /// Reads the rows that `entries` touch and that the set lacks.
     pub(super) async fn load(&mut self, entries: &[Entry<Command>]) -> Result<(), DbError> {
         let ReadSet { mut messages, mut deliveries, mut keys } = ReadSet::of(entries);
-        // Of these, the set has only the delivery row. They are read again.
-        let partial =
-            |set: &WorkingSet, id| set.messages.get(id).is_some_and(|cached| cached.state.is_none());
-        let again: Vec<MessageId> = messages.iter().filter(|id| partial(self.set, id)).copied().collect();
-        if !again.is_empty() {
+        // A message may have ended while the set had only its delivery row. Its state is then read after its end is written.
+        let lacks_end = |cached: &CachedMessage| cached.state.is_none() && cached.update.is_some();
+        if messages.iter().filter_map(|id| self.set.get(*id)).any(lacks_end) {
             self.flush().await?;
-            for id in &again {
-                self.set.messages.remove(id);
-            }
         }
         let max_id = self.max_id().await?;
-        let is_missing = |id: &MessageId| *id <= max_id && !self.set.messages.contains_key(id);
-        messages.retain(is_missing);
-        deliveries.retain(is_missing);
+        messages.retain(|id| *id <= max_id && self.set.get(*id).is_none_or(|cached| cached.state.is_none()));
+        deliveries.retain(|id| *id <= max_id && self.set.get(*id).is_none());
         keys.retain(|name| !self.set.keys.contains_key(name));
-        for row in &SELECT_DELIVERIES.fetch(self.connection, &deliveries, bind_id).await? {
-            if let Some(delivery) = deliveries::read(row)? {
-                self.cache_delivery(delivery);
-            }
+        if messages.is_empty() && deliveries.is_empty() && keys.is_empty() {
+            return Ok(());
         }
         self.load_messages(&messages).await?;
-        self.set.keys.extend(idempotency::find(self.connection, &keys).await?);
+        let mut session = self.connection.lock().await?;
+        for row in &SELECT_DELIVERIES.fetch(session.sql(), &deliveries, bind_id).await? {
+            if let Some(delivery) = deliveries::read(row)? {
+                self.set.cache_delivery(delivery);
+            }
+        }
+        self.set.keys.extend(idempotency::find(session.sql(), &keys).await?);
         Ok(())
     }
 
@@ -126,41 +124,43 @@ impl Applier<'_> {
         if let Some(max_id) = self.set.max_id {
             return Ok(max_id);
         }
-        let found =
-            sqlx::query_scalar::<_, Option<Vec<u8>>>(SELECT_MAX_ID).fetch_one(&mut *self.connection).await;
+        let found = sqlx::query_scalar::<_, Option<Vec<u8>>>(SELECT_MAX_ID)
+            .fetch_one(self.connection.lock().await?.sql())
+            .await;
         let found = found.map_err(DbError::sql("looking for the newest message"))?;
         // If the id is damaged, every message is looked up.
         let max_id = found.map_or(Uuid::nil(), |bytes| Uuid::from_slice(&bytes).unwrap_or(Uuid::max()));
         Ok(*self.set.max_id.insert(MessageId(max_id)))
     }
 
-    /// Reads messages with their delivery rows. None of them may already be in the set.
+    /// Reads messages with their delivery rows. Of those in the set, it must have only the delivery row.
     pub(super) async fn load_messages(&mut self, ids: &[MessageId]) -> Result<(), DbError> {
-        for row in &SELECT_MESSAGES.fetch(self.connection, ids, bind_id).await? {
+        let rows = SELECT_MESSAGES.fetch(self.connection.lock().await?.sql(), ids, bind_id).await?;
+        for row in &rows {
             let id = column::message_id(row, "id")?;
-            let state = MessageState::read(row)?;
-            let delivery = deliveries::read(row)?;
-            let cached = CachedMessage {
-                seq: column::get(row, "seq")?,
-                state: Some(state),
-                delivery_stored: delivery.is_some(),
-                delivery,
-                dirty: false,
-                update: None,
-            };
-            self.set.messages.insert(id, cached);
+            let state = Some(MessageState::read(row)?);
+            match self.set.get_mut(id) {
+                Some(cached) => cached.state = state,
+                None => self.set.insert(
+                    id,
+                    CachedMessage::stored(column::get(row, "seq")?, state, deliveries::read(row)?),
+                ),
+            }
         }
         Ok(())
     }
 
     /// Adds the delivery rows that a query finds to the set. The query must select [`deliveries::select_all`].
     pub(super) async fn load_deliveries(&mut self, query: Query) -> Result<Vec<MessageId>, DbError> {
-        let rows =
-            query.fetch_all(&mut *self.connection).await.map_err(DbError::sql("looking for messages"))?;
+        let rows = query
+            .fetch_all(self.connection.lock().await?.sql())
+            .await
+            .map_err(DbError::sql("looking for messages"))?;
         let mut ids = Vec::with_capacity(rows.len());
         for row in &rows {
             if let Some(delivery) = deliveries::read(row)? {
-                ids.push(self.cache_delivery(delivery));
+                ids.push(delivery.id);
+                self.set.cache_delivery(delivery);
             }
         }
         Ok(ids)

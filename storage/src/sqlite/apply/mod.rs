@@ -5,10 +5,13 @@ mod ack;
 mod applier;
 mod claim;
 mod held;
+mod index;
 mod insert;
 mod load;
 mod operator;
 mod order;
+mod overlay;
+mod scan;
 mod sweep;
 mod working_set;
 
@@ -20,15 +23,16 @@ use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, Entry};
 use hub_core::time::Timestamp;
-use sqlx::SqliteConnection;
 
 use self::applier::Applier;
 use super::command::{Command, Item, Reply};
 use super::database;
 use super::error::DbError;
+use super::write_connection::WriteConnection;
 
 pub(super) use applier::MachineState;
-pub(super) use working_set::{MessageLocations, WorkingSet, initial_summary};
+pub(super) use overlay::{MessageLocations, initial_summary};
+pub(super) use working_set::WorkingSet;
 
 /// The effects of applied entries on the delivery queue of this node.
 #[derive(Debug, Default)]
@@ -86,10 +90,9 @@ impl Effects {
     }
 }
 
-/// Applies entries inside the caller's transaction. Before it ends, the caller must flush the working set and write the
-/// counters that have changed.
+/// Applies entries. The caller must commit them with all changes of the working set, and with the counters that have changed.
 pub(super) async fn entries(
-    connection: &mut SqliteConnection,
+    connection: &WriteConnection,
     machine: &mut MachineState,
     set: &mut WorkingSet,
     node: NodeId,
@@ -111,7 +114,7 @@ pub(super) async fn entries(
         let mut entry_replies = Vec::with_capacity(entry.commands.len());
         for submitted in entry.commands {
             if !applier.machine.is_marked_v0_3 && submitted.command.stores_v0_3_data() {
-                database::mark_v0_3(applier.connection).await?;
+                database::mark_v0_3(connection.transaction().await?.sql()).await?;
                 applier.machine.is_marked_v0_3 = true;
             }
             entry_replies.push(match submitted.command {

@@ -28,18 +28,19 @@ impl Applier<'_> {
     /// Whether the target received the message in an earlier attempt and answered that it failed or refused it. The message's
     /// own flag covers only attempts without an answer. It must keep this meaning, so that nodes of all versions store the same.
     async fn has_arrived(&mut self, id: MessageId) -> Result<bool, DbError> {
-        if self.set.attempts.iter().any(|(of, attempt)| *of == id && attempt.outcome.has_arrived()) {
+        if self.set.attempts(id).iter().any(|attempt| attempt.outcome.has_arrived()) {
             return Ok(true);
         }
         let arrived =
             "SELECT 1 FROM attempts WHERE id = ? AND outcome NOT IN ('not_sent', 'hub_fault') LIMIT 1";
-        let found = sqlx::query(arrived).bind(blob(id)).fetch_optional(&mut *self.connection).await;
+        let found =
+            sqlx::query(arrived).bind(blob(id)).fetch_optional(self.connection.lock().await?.sql()).await;
         Ok(found.map_err(DbError::sql("reading attempts"))?.is_some())
     }
 
     fn try_cancel(&mut self, id: MessageId, request: RequestId) -> CancelOutcome {
         let Some(status) = self.status(id) else { return CancelOutcome::NotFound };
-        let Some(cached) = self.set.messages.get(&id) else { return CancelOutcome::NotFound };
+        let Some(cached) = self.set.get(id) else { return CancelOutcome::NotFound };
         let repeated = cached.state.as_ref().filter(|state| state.last_request == Some(request.0));
         if status == Status::Cancelled
             && let Some(state) = repeated
@@ -47,8 +48,7 @@ impl Applier<'_> {
             return CancelOutcome::Cancelled { may_have_arrived: state.may_have_arrived };
         }
         if cached
-            .delivery
-            .as_ref()
+            .delivery()
             .and_then(|delivery| delivery.lease)
             .is_some_and(|lease| lease.lease_end <= self.clock())
         {
@@ -68,7 +68,7 @@ impl Applier<'_> {
     pub(super) fn replay(&mut self, id: MessageId, request: RequestId) -> DeadLetterOutcome {
         let clock = self.clock();
         let Some(status) = self.status(id) else { return DeadLetterOutcome::NotFound };
-        let Some(cached) = self.set.messages.get_mut(&id) else { return DeadLetterOutcome::NotFound };
+        let Some(cached) = self.set.get_mut(id) else { return DeadLetterOutcome::NotFound };
         let Some(state) = cached.state.as_mut() else { return DeadLetterOutcome::Conflict(status) };
         if state.last_request == Some(request.0) {
             return DeadLetterOutcome::Done(Status::Pending);
@@ -120,7 +120,7 @@ impl Applier<'_> {
     pub(super) fn discard(&mut self, id: MessageId, request: RequestId) -> DeadLetterOutcome {
         let clock = self.clock();
         let Some(status) = self.status(id) else { return DeadLetterOutcome::NotFound };
-        let Some(cached) = self.set.messages.get_mut(&id) else { return DeadLetterOutcome::NotFound };
+        let Some(cached) = self.set.get_mut(id) else { return DeadLetterOutcome::NotFound };
         let Some(state) = cached.state.as_mut() else { return DeadLetterOutcome::Conflict(status) };
         if status == Status::Discarded && state.last_request == Some(request.0) {
             return DeadLetterOutcome::Done(status);

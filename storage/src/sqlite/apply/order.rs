@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::applier::Applier;
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries::{self, DeliveryRow, TargetKey};
+use crate::sqlite::table::deliveries::{DeliveryRow, TargetKey};
 
 impl Applier<'_> {
     /// Records that a message has entered the queue of its target: at the end of its key, if it has one.
@@ -22,13 +22,9 @@ impl Applier<'_> {
 
     /// Gives a head to each key that the entry has left without one.
     pub(super) async fn promote_heads(&mut self) -> Result<(), DbError> {
-        if self.touched_keys.is_empty() {
-            return Ok(());
-        }
-        self.flush().await?;
         let keys: Vec<TargetKey> = std::mem::take(&mut self.touched_keys).into_iter().collect();
-        for mut first in deliveries::first_of_keys(self.connection, &keys).await? {
-            let id = self.cache_delivery(first.clone());
+        for id in self.scanner().first_of_keys(keys).await? {
+            let Some(mut first) = self.set.delivery(id).cloned() else { continue };
             if first.promote() {
                 self.record_waiting(&first.target, first.due, self.clock());
                 self.update_delivery(id, |delivery| *delivery = first);

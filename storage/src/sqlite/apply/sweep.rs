@@ -47,7 +47,6 @@ static DELETE_ATTEMPTS: LazyLock<BulkStatement> =
 impl Applier<'_> {
     pub(super) async fn sweep(&mut self, sweep: Sweep) -> Result<SweepReport, DbError> {
         let clock = self.clock();
-        self.flush().await?;
         let expired_leases = self.expire_leases(sweep.limit).await?;
         self.flush().await?;
         let overdue = sqlx::query(SELECT_OVERDUE.as_str()).bind(clock.as_millis()).bind(sweep.limit);
@@ -66,7 +65,7 @@ impl Applier<'_> {
         let counts = [expired_leases, ended.len(), held, pruned, keys];
         report.more = sweep.limit > 0 && counts.into_iter().any(full);
         let next: Option<i64> = sqlx::query_scalar(SELECT_NEXT_END)
-            .fetch_one(&mut *self.connection)
+            .fetch_one(self.connection.lock().await?.sql())
             .await
             .map_err(DbError::sql("looking for the next expiry"))?;
         let ends = [next.map(Timestamp::from_millis), self.next_held_expiry().await?];
@@ -97,7 +96,7 @@ impl Applier<'_> {
         let rows = sqlx::query(SELECT_PRUNABLE)
             .bind(before.as_millis())
             .bind(limit)
-            .fetch_all(&mut *self.connection)
+            .fetch_all(self.connection.lock().await?.sql())
             .await
             .map_err(DbError::sql("looking for old messages"))?;
         let mut old = Vec::with_capacity(rows.len());
@@ -111,11 +110,11 @@ impl Applier<'_> {
 
     /// Deletes messages that have ended, with their attempts.
     async fn delete(&mut self, old: &[(i64, MessageId)]) -> Result<(), DbError> {
-        DELETE_ATTEMPTS.execute(self.connection, old, |query, (_, id)| query.bind(blob(*id))).await?;
-        DELETE_MESSAGES.execute(self.connection, old, |query, (seq, _)| query.bind(*seq)).await?;
+        let mut session = self.connection.transaction().await?;
+        DELETE_ATTEMPTS.execute(session.sql(), old, |query, (_, id)| query.bind(blob(*id))).await?;
+        DELETE_MESSAGES.execute(session.sql(), old, |query, (seq, _)| query.bind(*seq)).await?;
         for (_, id) in old {
-            self.set.messages.remove(id);
-            self.set.written.insert(*id);
+            self.set.remove(*id);
         }
         Ok(())
     }
@@ -126,15 +125,14 @@ impl Applier<'_> {
         let mut dropped = Vec::with_capacity(ids.len());
         let mut old = Vec::new();
         for id in ids {
-            let dead =
-                self.set.messages.get(&id).filter(|cached| cached.delivery.is_none()).and_then(|cached| {
-                    let state = cached.state.as_ref().filter(|state| state.status == Status::DeadLetter)?;
-                    Some((cached.seq, state.target.clone()))
-                });
+            let dead = self.set.get(id).filter(|cached| cached.delivery().is_none()).and_then(|cached| {
+                let state = cached.state.as_ref().filter(|state| state.status == Status::DeadLetter)?;
+                Some((cached.seq, state.target.clone()))
+            });
             dropped.push(dead.is_some());
             let Some((seq, target)) = dead else { continue };
             self.update_counters(&target, |counters| decrease(&mut counters.dead_letters, 1));
-            self.set.messages.remove(&id);
+            self.set.remove(id);
             old.push((seq, id));
         }
         self.delete(&old).await?;
@@ -146,7 +144,7 @@ impl Applier<'_> {
         let done = sqlx::query(PRUNE_AUDIT)
             .bind(column::first_id_at(old.before))
             .bind(old.limit)
-            .execute(&mut *self.connection)
+            .execute(self.connection.transaction().await?.sql())
             .await;
         done.map(drop).map_err(DbError::sql("deleting old audit records"))
     }
@@ -155,7 +153,7 @@ impl Applier<'_> {
         let done = sqlx::query(PRUNE_KEYS)
             .bind(before.as_millis())
             .bind(limit)
-            .execute(&mut *self.connection)
+            .execute(self.connection.transaction().await?.sql())
             .await
             .map_err(DbError::sql("deleting old idempotency keys"))?;
         Ok(usize::try_from(done.rows_affected()).unwrap_or(usize::MAX))

@@ -1,243 +1,284 @@
 //! The working set: the messages that recent entries have touched, and the changes that are not in the database yet.
 //!
-//! It outlives a batch of entries, so most entries are answered without a call to the database. A message that is accepted and
-//! delivered between two writes costs one row in `messages`, and none in `deliveries`. A reader of a single message
-//! sees the changes in the set, and so causes neither a write nor a commit.
+//! It outlives batches of entries and commits, so most entries are answered without a call to the database. A message that ends
+//! within [`WRITE_DELAY`] usually costs one row in `messages`, and none in `deliveries`.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, ClaimHolder, ClaimSummary, HoldKind, NewMessage, Record, Status, Summary};
-use sqlx::SqliteConnection;
+use hub_core::message::{Attempt, NewMessage, Status};
+use hub_core::time::Timestamp;
 
-use super::applier::CachedMessage;
+use super::index::Indexes;
+use crate::sqlite::changes::Changes;
 use crate::sqlite::command::ArchiveEntry;
-use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries::{self, DeliveryRow};
-use crate::sqlite::table::idempotency::{self, KeyRow, ScopedKey};
-use crate::sqlite::table::messages::{self, PendingInsert, initial_status};
-use crate::sqlite::table::{archive, attempts, audit, held};
+use crate::sqlite::table::deliveries::DeliveryRow;
+use crate::sqlite::table::idempotency::{KeyRow, ScopedKey};
+use crate::sqlite::table::messages::{MessageState, PendingInsert, RowUpdate};
 
-/// With this many unwritten changes, it is time to write them. More would let more messages end before they are written, but
-/// the next entry may have to wait for the write.
-const FLUSH_THRESHOLD: usize = 512;
+/// How long the change of an open message waits for its end, in the time of the entries.
+const WRITE_DELAY: Duration = Duration::from_millis(200);
+/// Maximum number of changes that wait like this.
+const MAX_DELAYED_CHANGES: usize = 8_192;
+/// With this many changes that no longer wait, it is time to write them. An entry that reads the database waits for the write.
+const WRITE_THRESHOLD: usize = 256;
+/// Maximum number of open messages that stay in the set after their write, and of their bytes.
+const MAX_CLEAN_MESSAGES: usize = 8_192;
+const MAX_CLEAN_BYTES: u64 = 4 << 20;
 
-/// The working set of one transaction of the database. What it holds is newer than the database, or equal to it.
+/// One message of the working set.
+#[derive(Debug, Default)]
+pub(super) struct CachedMessage {
+    pub(super) seq: i64,
+    /// The message as it was accepted; `None` if it was read from the database, or written while it had no delivery row.
+    pub(super) accepted: Option<Arc<NewMessage>>,
+    /// `None` when only its delivery row was needed.
+    pub(super) state: Option<MessageState>,
+    /// Changes only through the set, which indexes it.
+    delivery: Option<DeliveryRow>,
+    /// Whether it has a row in `messages`, and one in `deliveries`.
+    is_stored: bool,
+    is_delivery_stored: bool,
+    /// Whether it differs from its rows.
+    is_dirty: bool,
+    pub(super) update: Option<RowUpdate>,
+    /// Those that are not written yet.
+    pub(super) attempts: Vec<Attempt>,
+    /// Whether its row in `held` is yet to be deleted.
+    pub(super) has_hold_ended: bool,
+}
+
+impl CachedMessage {
+    /// A message that the database does not have yet.
+    pub(super) fn new(seq: i64, message: NewMessage, delivery: Option<DeliveryRow>) -> Self {
+        let state = Some(MessageState::new(&message));
+        Self { seq, accepted: Some(Arc::new(message)), state, delivery, ..Self::default() }
+    }
+
+    /// A message as the database has it.
+    pub(super) fn stored(seq: i64, state: Option<MessageState>, delivery: Option<DeliveryRow>) -> Self {
+        Self {
+            seq,
+            state,
+            is_stored: true,
+            is_delivery_stored: delivery.is_some(),
+            delivery,
+            ..Self::default()
+        }
+    }
+
+    pub(super) const fn delivery(&self) -> Option<&DeliveryRow> {
+        self.delivery.as_ref()
+    }
+
+    /// The message, unless the database has it.
+    pub(super) fn unwritten(&self) -> Option<&Arc<NewMessage>> {
+        self.accepted.as_ref().filter(|_| !self.is_stored)
+    }
+
+    fn move_changes(&mut self, id: MessageId, changes: &mut Changes) {
+        let update = self.update.take();
+        match self.unwritten().cloned() {
+            // A message that has already ended is inserted with its end.
+            Some(message) => changes.inserts.push(PendingInsert { seq: self.seq, message, update }),
+            None => changes.updates.extend(update),
+        }
+        if let Some(row) = &self.delivery {
+            debug_assert_eq!(row.lease.is_some(), row.status == Status::Delivering, "{row:?}");
+            changes.open.push(row.clone());
+        } else {
+            changes.closed.extend(self.is_delivery_stored.then_some(id));
+            self.accepted = None;
+        }
+        changes.attempts.extend(self.attempts.drain(..).map(|attempt| (id, attempt)));
+        changes.ended_holds.extend(std::mem::take(&mut self.has_hold_ended).then_some(id));
+        self.is_stored = true;
+        self.is_delivery_stored = self.delivery.is_some();
+        self.is_dirty = false;
+    }
+}
+
+/// What the set holds is newer than the database, or equal to it.
 #[derive(Default)]
 pub(in crate::sqlite) struct WorkingSet {
-    pub(super) messages: HashMap<MessageId, CachedMessage>,
+    messages: HashMap<MessageId, Box<CachedMessage>>,
+    pub(super) indexes: Indexes,
     pub(super) keys: HashMap<ScopedKey, KeyRow>,
     /// No message in the database has a greater id; `None` until it is looked up. Ids begin with the time, so this shows that
     /// a message is new.
     pub(super) max_id: Option<MessageId>,
     /// The targets whose counters have changed. They are written at the commit.
-    pub(in crate::sqlite) dirty_counters: BTreeSet<ServiceName>,
-    /// The messages whose rows were written or deleted in this transaction.
-    pub(super) written: HashSet<MessageId>,
-    /// In the order of their first change since the last flush.
-    pub(super) dirty: Vec<MessageId>,
-    /// New messages with their numbers, which ascend.
-    pub(super) inserts: Vec<(i64, NewMessage)>,
-    pub(super) attempts: Vec<(MessageId, Attempt)>,
+    pub(super) dirty_counters: BTreeSet<ServiceName>,
+    /// The messages whose rows were written or deleted in this transaction, and in the last one, whose commit may still run.
+    written: HashSet<MessageId>,
+    committing: HashSet<MessageId>,
+    /// The changed messages, with the time of their first change. They are written in this order, so new rows are appended.
+    dirty: VecDeque<(MessageId, Timestamp)>,
+    /// How many of them no longer wait.
+    writable: usize,
     pub(super) new_keys: Vec<ScopedKey>,
     pub(super) audits: Vec<hub_core::audit::Record>,
-    /// Messages that are no longer held.
-    pub(super) ended_holds: Vec<MessageId>,
     pub(super) archived: Vec<ArchiveEntry>,
 }
 
-/// Messages by where a reader finds them.
-#[derive(Default)]
-pub(in crate::sqlite) struct MessageLocations<'a> {
-    /// Only in the set.
-    pub(in crate::sqlite) unwritten: Vec<&'a NewMessage>,
-    /// In the open transaction; the set may have a newer state.
-    pub(in crate::sqlite) written: Vec<MessageId>,
-    /// Unchanged since the last commit, if they exist.
-    pub(in crate::sqlite) committed: Vec<MessageId>,
-}
-
-/// The summary of a message as it was accepted.
-pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
-    Summary {
-        sender: message.sender.clone(),
-        target: message.target.clone(),
-        created_at: message.created_at,
-        status: initial_status(message),
-        attempt: 0,
-        claim: None,
-        retry_count: 0,
-        max_retries: message.max_retries,
-        has_unanswered_attempt: false,
-        has_ordering_key: message.ordering_key.is_some(),
-        extras: message.extras.clone(),
-    }
-}
-
 impl WorkingSet {
+    pub(super) fn get(&self, id: MessageId) -> Option<&CachedMessage> {
+        self.messages.get(&id).map(Box::as_ref)
+    }
+
+    pub(super) fn get_mut(&mut self, id: MessageId) -> Option<&mut CachedMessage> {
+        self.messages.get_mut(&id).map(Box::as_mut)
+    }
+
     /// The delivery row of a message, if it is open and in the set.
     pub(super) fn delivery(&self, id: MessageId) -> Option<&DeliveryRow> {
-        self.messages.get(&id)?.delivery.as_ref()
+        self.get(id)?.delivery()
     }
 
-    /// Roughly, the number of rows to write. Attempts, keys and holds change only together with their messages.
-    fn unwritten(&self) -> usize {
-        self.dirty.len().max(self.inserts.len()) + self.audits.len() + self.archived.len()
+    /// The attempts of a message that are not written yet.
+    pub(super) fn attempts(&self, id: MessageId) -> &[Attempt] {
+        self.get(id).map_or(&[], |cached| &cached.attempts)
     }
 
-    /// Whether queries see all changes.
-    pub(in crate::sqlite) fn is_flushed(&self) -> bool {
-        self.unwritten() == 0
-    }
-
-    pub(in crate::sqlite) fn should_flush(&self) -> bool {
-        self.unwritten() >= FLUSH_THRESHOLD
-    }
-
-    /// Writes all changes so far, so that later queries see them.
-    pub(in crate::sqlite) async fn flush(
-        &mut self,
-        connection: &mut SqliteConnection,
-    ) -> Result<(), DbError> {
-        let inserts = std::mem::take(&mut self.inserts);
-        self.max_id = inserts.iter().map(|(_, message)| Some(message.id)).fold(self.max_id, Ord::max);
-        self.written.extend(inserts.iter().map(|(_, message)| &message.id).chain(&self.dirty));
-
-        // A message that has already ended is inserted with its end.
-        let mut take_update = |id| self.messages.get_mut(&id).and_then(|cached| cached.update.take());
-        let new_messages: Vec<PendingInsert<'_>> = inserts
-            .iter()
-            .map(|(seq, message)| PendingInsert { seq: *seq, message, update: take_update(message.id) })
-            .collect();
-        let mut updates = Vec::new();
-        let mut open = Vec::new();
-        let mut closed = Vec::new();
-        for id in std::mem::take(&mut self.dirty) {
-            let Some(cached) = self.messages.get_mut(&id) else { continue };
-            cached.dirty = false;
-            updates.extend(cached.update.take());
-            match &cached.delivery {
-                Some(row) => {
-                    debug_assert_eq!(row.lease.is_some(), row.status == Status::Delivering, "{row:?}");
-                    open.push(row.clone());
-                }
-                None if cached.delivery_stored => closed.push(id),
-                None => {}
+    /// Adds a message, unless the set has it.
+    pub(super) fn insert(&mut self, id: MessageId, cached: CachedMessage) {
+        self.messages.entry(id).or_insert_with(|| {
+            if let Some(row) = &cached.delivery {
+                self.indexes.insert(row);
             }
-            cached.delivery_stored = cached.delivery.is_some();
-        }
-        let holds: Vec<(&NewMessage, &HoldKind)> =
-            inserts.iter().filter_map(|(_, message)| Some((message, message.hold.as_ref()?))).collect();
-        let keys: Vec<(ScopedKey, KeyRow)> = std::mem::take(&mut self.new_keys)
-            .into_iter()
-            .filter_map(|key| self.keys.get(&key).copied().map(|row| (key, row)))
-            .collect();
-
-        messages::insert(connection, &new_messages).await?;
-        messages::update(connection, &updates).await?;
-        deliveries::delete(connection, &closed).await?;
-        deliveries::upsert(connection, &open).await?;
-        attempts::upsert(connection, &std::mem::take(&mut self.attempts)).await?;
-        idempotency::upsert(connection, &keys).await?;
-        audit::insert(connection, &std::mem::take(&mut self.audits)).await?;
-        // In this order, because a message inserted in this batch may already have been released.
-        held::insert(connection, &holds).await?;
-        held::delete(connection, &std::mem::take(&mut self.ended_holds)).await?;
-        archive::insert(connection, &std::mem::take(&mut self.archived)).await
+            Box::new(cached)
+        });
     }
 
-    /// Forgets what the next entries are unlikely to need: all but the claimed messages. Everything must be written.
-    pub(in crate::sqlite) fn trim(&mut self) {
-        debug_assert!(self.is_flushed());
-        self.messages
-            .retain(|_, cached| cached.delivery.as_ref().is_some_and(|delivery| delivery.lease.is_some()));
-        self.keys.clear();
+    /// Adds a row found by a query, unless the set has a newer one.
+    pub(super) fn cache_delivery(&mut self, row: DeliveryRow) {
+        self.insert(row.id, CachedMessage::stored(row.seq, None, Some(row)));
+    }
+
+    /// Forgets a message that has no unwritten change, so that readers ask the open transaction.
+    pub(super) fn remove(&mut self, id: MessageId) {
+        if let Some(row) = self.messages.remove(&id).and_then(|cached| cached.delivery) {
+            self.indexes.evict(&row);
+        }
+        self.written.insert(id);
+    }
+
+    /// Marks a message for a later write.
+    pub(super) fn mark_dirty(&mut self, id: MessageId, now: Timestamp) {
+        if let Some(cached) = self.messages.get_mut(&id).filter(|cached| !cached.is_dirty) {
+            cached.is_dirty = true;
+            self.dirty.push_back((id, now));
+        }
+    }
+
+    /// Gives a message a delivery row, or takes it away. Returns the old one.
+    pub(super) fn replace_delivery(
+        &mut self,
+        id: MessageId,
+        row: Option<DeliveryRow>,
+        now: Timestamp,
+    ) -> Option<DeliveryRow> {
+        self.mark_dirty(id, now);
+        let delivery = &mut self.messages.get_mut(&id)?.delivery;
+        delivery.iter().for_each(|old| self.indexes.remove(old));
+        row.iter().for_each(|new| self.indexes.insert(new));
+        std::mem::replace(delivery, row)
+    }
+
+    /// Changes an open message.
+    pub(super) fn update_delivery(
+        &mut self,
+        id: MessageId,
+        now: Timestamp,
+        change: impl FnOnce(&mut DeliveryRow),
+    ) {
+        if let Some(row) = self.messages.get_mut(&id).and_then(|cached| cached.delivery.as_mut()) {
+            self.indexes.update(row, change);
+            self.mark_dirty(id, now);
+        }
+    }
+
+    /// Adds an attempt to a message that has just changed.
+    pub(super) fn push_attempt(&mut self, id: MessageId, attempt: Attempt) {
+        if let Some(cached) = self.get_mut(id) {
+            debug_assert!(cached.is_dirty, "{cached:?}");
+            cached.attempts.push(attempt);
+        }
     }
 
     /// Whether the message may differ from its committed state.
     pub(in crate::sqlite) fn has_changed(&self, id: MessageId) -> bool {
-        self.messages.contains_key(&id) || self.written.contains(&id)
+        self.messages.contains_key(&id) || self.written.contains(&id) || self.committing.contains(&id)
     }
 
-    /// A message that the database does not have yet.
-    fn unwritten_message(&self, id: MessageId) -> Option<&NewMessage> {
-        let seq = self.messages.get(&id)?.seq;
-        let at = self.inserts.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
-        self.inserts.get(at).map(|(_, message)| message)
-    }
-
-    pub(in crate::sqlite) fn locate(&self, ids: &[MessageId]) -> MessageLocations<'_> {
-        let mut locations = MessageLocations::default();
-        for &id in ids {
-            match self.unwritten_message(id) {
-                Some(message) => locations.unwritten.push(message),
-                None if self.has_changed(id) => locations.written.push(id),
-                None => locations.committed.push(id),
+    /// Ends the delay of the oldest changes. Returns whether enough are writable for a write.
+    pub(in crate::sqlite) fn advance_writable(&mut self, now: Timestamp) -> bool {
+        while let Some(&(id, since)) = self.dirty.get(self.writable) {
+            let is_delayed = self.delivery(id).is_some()
+                && now.since(since) < WRITE_DELAY
+                && self.dirty.len() - self.writable <= MAX_DELAYED_CHANGES;
+            if is_delayed {
+                break;
             }
+            self.writable += 1;
         }
-        locations
+        self.writable + self.audits.len() + self.archived.len() >= WRITE_THRESHOLD
     }
 
-    /// Changes a summary to what it will be after the next write.
-    pub(in crate::sqlite) fn overlay_summary(&self, id: MessageId, summary: &mut Summary) {
-        let Some(cached) = self.messages.get(&id).filter(|cached| cached.dirty) else { return };
-        let delivery = cached.delivery.as_ref();
-        let open = delivery.map(|delivery| {
-            (delivery.status, delivery.attempt, delivery.retry_count, delivery.may_have_arrived)
+    /// Takes the changes that no longer wait. The caller must write them before anything reads the database.
+    pub(in crate::sqlite) fn take_writable(&mut self) -> Changes {
+        let keys = self.new_keys.drain(..).filter_map(|key| self.keys.get(&key).map(|row| (key, *row)));
+        let mut changes = Changes {
+            keys: keys.collect(),
+            audits: std::mem::take(&mut self.audits),
+            archived: std::mem::take(&mut self.archived),
+            ..Changes::default()
+        };
+        for (id, _) in self.dirty.drain(..std::mem::take(&mut self.writable)) {
+            if let Some(cached) = self.messages.get_mut(&id) {
+                cached.move_changes(id, &mut changes);
+            }
+            self.max_id = self.max_id.map(|max_id| max_id.max(id));
+            self.written.insert(id);
+        }
+        changes
+    }
+
+    /// Like [`Self::take_writable`], for all changes.
+    pub(in crate::sqlite) fn take_all(&mut self) -> Changes {
+        self.writable = self.dirty.len();
+        self.take_writable()
+    }
+
+    /// Records that a commit begins, after the last one has ended. Returns the targets whose counters it must write.
+    pub(in crate::sqlite) fn begin_commit(&mut self) -> BTreeSet<ServiceName> {
+        self.committing = std::mem::take(&mut self.written);
+        std::mem::take(&mut self.dirty_counters)
+    }
+
+    /// Forgets the written messages that have ended, and the open ones too if they are many. Call it right after changes were
+    /// taken, and only between batches: a batch reads its rows once.
+    pub(in crate::sqlite) fn trim(&mut self) {
+        debug_assert!(self.new_keys.is_empty());
+        let (mut count, mut bytes) = (0, 0);
+        self.messages.retain(|_, cached| {
+            if let Some(row) = cached.delivery.as_ref().filter(|_| !cached.is_dirty) {
+                count += 1;
+                bytes += if cached.accepted.is_some() { row.bytes } else { 0 };
+            }
+            cached.is_dirty || cached.delivery.is_some()
         });
-        let ended = cached
-            .update
-            .as_ref()
-            .map(|update| (update.status, update.attempt, update.retry_count, update.may_have_arrived));
-        if let Some(state) = open.or(ended) {
-            (summary.status, summary.attempt, summary.retry_count, summary.has_unanswered_attempt) = state;
+        if count > MAX_CLEAN_MESSAGES || bytes > MAX_CLEAN_BYTES {
+            self.evict_clean();
         }
-        let lease = delivery.and_then(|delivery| delivery.lease);
-        summary.claim = lease.map(|lease| ClaimSummary { owner: lease.owner, claimed_at: lease.claimed_at });
+        self.indexes.trim();
+        self.keys.clear();
     }
 
-    /// A message that the database does not have yet, as it was accepted.
-    pub(in crate::sqlite) fn unwritten_record(&self, id: MessageId) -> Option<Record> {
-        let message = self.unwritten_message(id)?;
-        Some(Record {
-            message: message.to_message(),
-            status: initial_status(message),
-            retry_count: 0,
-            processed_at: None,
-            error_message: None,
-            dead_reason: None,
-            deliver_at: message.deliver_at,
-            retry_at: None,
-            holder: None,
-            attempts: Vec::new(),
-        })
-    }
-
-    /// The record as it will be after the next write.
-    pub(in crate::sqlite) fn overlay(&self, mut record: Record) -> Record {
-        let id = record.message.id;
-        let Some(cached) = self.messages.get(&id).filter(|cached| cached.dirty) else { return record };
-        if let Some(update) = &cached.update {
-            record.status = update.status;
-            record.retry_count = update.retry_count;
-            record.processed_at = update.processed_at;
-            record.error_message.clone_from(&update.error);
-            record.dead_reason.clone_from(&update.dead_reason);
-        }
-        let delivery = cached.delivery.as_ref();
-        if let Some(delivery) = delivery {
-            record.status = delivery.status;
-            record.retry_count = delivery.retry_count;
-            record.error_message.clone_from(&delivery.error);
-        }
-        let lease = delivery.and_then(|delivery| delivery.lease);
-        record.holder = lease.map(|lease| ClaimHolder { node: lease.owner, until: lease.lease_end });
-        record.retry_at = delivery.and_then(DeliveryRow::retry_at);
-        for (_, attempt) in self.attempts.iter().filter(|(of, _)| *of == id) {
-            record.attempts.retain(|other| other.number != attempt.number);
-            record.attempts.push(attempt.clone());
-        }
-        record.attempts.sort_by_key(|attempt| attempt.number);
-        record
+    fn evict_clean(&mut self) {
+        let clean = self.messages.extract_if(|_, cached| !cached.is_dirty);
+        clean.filter_map(|(_, cached)| cached.delivery).for_each(|row| self.indexes.evict(&row));
     }
 }

@@ -62,8 +62,9 @@ impl Reader {
     ) -> Result<(Vec<ServiceName>, Option<Timestamp>), DbError> {
         let Some(writer) = &self.writer else { return Ok((Vec::new(), None)) };
         // In this order, because a message whose claim ends in between is waiting afterwards.
-        let (mut due, mut next) = writer.expired_leases(now).await?;
-        for (target, first) in writer.first_due().await? {
+        let (mut due, mut next) =
+            writer.expired_leases(now).await.inspect_err(|error| self.report_damage(error))?;
+        for (target, first) in self.first_due().await? {
             if first <= now {
                 due.insert(target);
             } else {
@@ -80,7 +81,7 @@ impl Reader {
         now: Timestamp,
     ) -> Result<bool, DbError> {
         match &self.writer {
-            Some(writer) => writer.has_due(target, now).await,
+            Some(writer) => writer.has_due(target, now).await.inspect_err(|error| self.report_damage(error)),
             None => Ok(false),
         }
     }
@@ -88,7 +89,7 @@ impl Reader {
     /// When the first waiting message of each target became or becomes due.
     pub(in crate::sqlite) async fn first_due(&self) -> Result<Vec<(ServiceName, Timestamp)>, DbError> {
         match &self.writer {
-            Some(writer) => writer.first_due().await,
+            Some(writer) => writer.first_due().await.inspect_err(|error| self.report_damage(error)),
             None => Ok(Vec::new()),
         }
     }

@@ -1,6 +1,6 @@
 //! The table `backlog`: the counters of each target.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use hub_core::id::ServiceName;
@@ -78,20 +78,13 @@ pub(in crate::sqlite) async fn load(
     rows.iter().map(read).collect()
 }
 
-/// Writes the counters of the `changed` targets.
+/// Writes the counters of these targets.
 pub(in crate::sqlite) async fn upsert(
     connection: &mut SqliteConnection,
     counters: &BTreeMap<ServiceName, Counters>,
-    changed: BTreeSet<ServiceName>,
 ) -> Result<(), DbError> {
     static UPSERT: LazyLock<BulkStatement> =
         LazyLock::new(|| BulkStatement::insert("writing counters", "REPLACE INTO backlog", COLUMNS));
-    let rows: Vec<(ServiceName, Counters)> = changed
-        .into_iter()
-        .map(|target| {
-            let counters = counters.get(&target).copied().unwrap_or_default();
-            (target, counters)
-        })
-        .collect();
+    let rows: Vec<(ServiceName, Counters)> = counters.clone().into_iter().collect();
     UPSERT.execute(connection, &rows, bind).await
 }

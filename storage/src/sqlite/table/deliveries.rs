@@ -8,6 +8,7 @@ use hub_core::message::{Attempt, Priority, Status};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
+use uuid::Uuid;
 
 use super::prefixed_list;
 use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
@@ -275,6 +276,83 @@ pub(in crate::sqlite) async fn upsert(
     UPSERT.execute(connection, deliveries, bind).await
 }
 
+/// A position in an index of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::sqlite) struct IndexPosition {
+    /// A time, or a place in an ordering key.
+    pub(in crate::sqlite) value: i64,
+    pub(in crate::sqlite) id: MessageId,
+}
+
+impl IndexPosition {
+    pub(in crate::sqlite) const MIN: Self = Self::before(i64::MIN);
+    pub(in crate::sqlite) const MAX: Self = Self::before(i64::MAX);
+
+    /// Where the rows with this value begin.
+    pub(in crate::sqlite) const fn before(value: i64) -> Self {
+        Self { value, id: MessageId(Uuid::nil()) }
+    }
+
+    /// The lowest position after this one.
+    pub(in crate::sqlite) const fn next(self) -> Self {
+        match self.id.0.as_u128().checked_add(1) {
+            Some(id) => Self { id: MessageId(Uuid::from_u128(id)), ..self },
+            None => Self::before(self.value.saturating_add(1)),
+        }
+    }
+}
+
+/// Reads the unclaimed rows of a target and a priority by when they are due, without those behind the head of their key. With one
+/// priority, the query scans a part of the index and stops. A sort would read the whole backlog.
+pub(in crate::sqlite) async fn waiting(
+    connection: &mut SqliteConnection,
+    target: &ServiceName,
+    priority: Priority,
+    from: IndexPosition,
+    limit: usize,
+) -> Result<Vec<DeliveryRow>, DbError> {
+    static SELECT: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "SELECT {} FROM deliveries d INDEXED BY deliveries_due \
+             WHERE d.target = ? AND d.priority = ? AND d.owner IS NULL AND d.due < ? AND (d.due, d.id) >= (?, ?) \
+             ORDER BY d.due, d.id LIMIT +?",
+            select_all()
+        )
+    });
+    let query = sqlx::query(SELECT.as_str())
+        .bind(target.as_str().to_owned())
+        .bind(priority.get())
+        .bind(Timestamp::MAX.as_millis());
+    read_page(connection, query, from, limit).await
+}
+
+/// Reads the claimed rows by the end of their lease.
+pub(in crate::sqlite) async fn leased(
+    connection: &mut SqliteConnection,
+    from: IndexPosition,
+    limit: usize,
+) -> Result<Vec<DeliveryRow>, DbError> {
+    static SELECT: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "SELECT {} FROM deliveries d INDEXED BY deliveries_lease \
+             WHERE d.owner IS NOT NULL AND (d.lease_end, d.id) >= (?, ?) ORDER BY d.lease_end, d.id LIMIT +?",
+            select_all()
+        )
+    });
+    read_page(connection, sqlx::query(SELECT.as_str()), from, limit).await
+}
+
+async fn read_page(
+    connection: &mut SqliteConnection,
+    query: Query,
+    from: IndexPosition,
+    limit: usize,
+) -> Result<Vec<DeliveryRow>, DbError> {
+    let query = query.bind(from.value).bind(blob(from.id)).bind(i64::try_from(limit).unwrap_or(i64::MAX));
+    let rows = query.fetch_all(connection).await.map_err(DbError::sql("looking for messages"))?;
+    rows.iter().filter_map(|row| read(row).transpose()).collect()
+}
+
 /// An ordering key with its target.
 pub(in crate::sqlite) type TargetKey = (ServiceName, Arc<str>);
 
@@ -283,17 +361,27 @@ pub(in crate::sqlite) async fn first_of_keys(
     connection: &mut SqliteConnection,
     keys: &[TargetKey],
 ) -> Result<Vec<DeliveryRow>, DbError> {
+    let keys: Vec<_> = keys.iter().map(|key| (key.clone(), IndexPosition::MIN)).collect();
+    next_of_keys(connection, &keys).await
+}
+
+/// Like [`first_of_keys`], from a position in each key on.
+pub(in crate::sqlite) async fn next_of_keys(
+    connection: &mut SqliteConnection,
+    keys: &[(TargetKey, IndexPosition)],
+) -> Result<Vec<DeliveryRow>, DbError> {
     static SELECT: LazyLock<BulkStatement> = LazyLock::new(|| {
         BulkStatement::values(
             "looking for the heads of ordering keys",
             format!("SELECT {} FROM (VALUES ", select_all()),
-            2,
+            4,
             ") AS k CROSS JOIN deliveries d ON d.id = (SELECT f.id FROM deliveries f INDEXED BY deliveries_key \
-             WHERE f.target = k.column1 AND f.ordering_key = k.column2 ORDER BY f.place, f.id LIMIT 1)",
+             WHERE f.target = k.column1 AND f.ordering_key = k.column2 AND (f.place, f.id) >= (k.column3, k.column4) \
+             ORDER BY f.place, f.id LIMIT 1)",
         )
     });
-    let bind_key = |query: Query, (target, key): &TargetKey| {
-        query.bind(target.as_str().to_owned()).bind(Arc::clone(key))
+    let bind_key = |query: Query, ((target, key), from): &(TargetKey, IndexPosition)| {
+        query.bind(target.as_str().to_owned()).bind(Arc::clone(key)).bind(from.value).bind(blob(from.id))
     };
     let rows = SELECT.fetch(connection, keys, bind_key).await?;
     rows.iter().filter_map(|row| read(row).transpose()).collect()

@@ -226,15 +226,15 @@ fn bind_update(query: Query, update: &RowUpdate) -> Query {
 }
 
 /// A message to insert.
-pub(in crate::sqlite) struct PendingInsert<'a> {
+pub(in crate::sqlite) struct PendingInsert {
     pub(in crate::sqlite) seq: i64,
-    pub(in crate::sqlite) message: &'a NewMessage,
+    pub(in crate::sqlite) message: Arc<NewMessage>,
     /// How it has ended since it was accepted.
     pub(in crate::sqlite) update: Option<RowUpdate>,
 }
 
 /// Binds all [`columns`].
-fn bind_insert(query: Query, insert: &PendingInsert<'_>) -> Query {
+fn bind_insert(query: Query, insert: &PendingInsert) -> Query {
     let PendingInsert { seq, message, update } = insert;
     let NewMessage {
         id,
@@ -257,7 +257,7 @@ fn bind_insert(query: Query, insert: &PendingInsert<'_>) -> Query {
         // These have their own tables.
         idempotency: _,
         hold: _,
-    } = message;
+    } = &**message;
     let query = query.bind(*seq).bind(blob(*id));
     let query = match update {
         Some(update) => bind_update(query, update),
@@ -271,7 +271,7 @@ fn bind_insert(query: Query, insert: &PendingInsert<'_>) -> Query {
 
 pub(in crate::sqlite) async fn insert(
     connection: &mut SqliteConnection,
-    inserts: &[PendingInsert<'_>],
+    inserts: &[PendingInsert],
 ) -> Result<(), DbError> {
     // With `OR FAIL`, SQLite does not copy each page before it changes it. No transaction is committed after a failure.
     static INSERT: LazyLock<BulkStatement> = LazyLock::new(|| {

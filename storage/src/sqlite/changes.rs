@@ -1,0 +1,49 @@
+//! Rows that have left the working set for the database, and the order in which they are written.
+
+use hub_core::id::MessageId;
+use hub_core::message::{Attempt, HoldKind, NewMessage};
+use sqlx::SqliteConnection;
+
+use super::command::ArchiveEntry;
+use super::error::DbError;
+use super::table::deliveries::{self, DeliveryRow};
+use super::table::idempotency::{self, KeyRow, ScopedKey};
+use super::table::messages::{self, PendingInsert, RowUpdate};
+use super::table::{archive, attempts, audit, held};
+
+/// The rows of one write.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) inserts: Vec<PendingInsert>,
+    pub(super) updates: Vec<RowUpdate>,
+    pub(super) open: Vec<DeliveryRow>,
+    /// Messages whose delivery row is deleted.
+    pub(super) closed: Vec<MessageId>,
+    pub(super) attempts: Vec<(MessageId, Attempt)>,
+    pub(super) keys: Vec<(ScopedKey, KeyRow)>,
+    pub(super) audits: Vec<hub_core::audit::Record>,
+    /// Messages that are no longer held.
+    pub(super) ended_holds: Vec<MessageId>,
+    pub(super) archived: Vec<ArchiveEntry>,
+}
+
+impl Changes {
+    pub(super) async fn write(self, connection: &mut SqliteConnection) -> Result<(), DbError> {
+        let holds: Vec<(&NewMessage, &HoldKind)> = self
+            .inserts
+            .iter()
+            .filter_map(|insert| Some((&*insert.message, insert.message.hold.as_ref()?)))
+            .collect();
+        messages::insert(connection, &self.inserts).await?;
+        messages::update(connection, &self.updates).await?;
+        deliveries::delete(connection, &self.closed).await?;
+        deliveries::upsert(connection, &self.open).await?;
+        attempts::upsert(connection, &self.attempts).await?;
+        idempotency::upsert(connection, &self.keys).await?;
+        audit::insert(connection, &self.audits).await?;
+        // In this order, because a new message may already have been released.
+        held::insert(connection, &holds).await?;
+        held::delete(connection, &self.ended_holds).await?;
+        archive::insert(connection, &self.archived).await
+    }
+}
