@@ -1,6 +1,7 @@
 //! Crashes and copies: the data on disk is either intact, or reported as damaged.
 
 mod damage;
+mod scan;
 mod working_set;
 
 use std::path::Path;
@@ -138,6 +139,7 @@ async fn entries_are_committed_together_and_a_crash_leaves_them_to_the_log() {
     let later = |index| Entry { now: Timestamp::from_millis(NOW).plus(MAX_TRANSACTION_AGE), ..entry(index) };
     apply(&mut machine, 10..=10).await;
     machine.apply(vec![later(11)], mark(11)).await.unwrap();
+    machine.writer().wait_idle().await.unwrap();
     drop(machine);
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(11), "it was due");
 }

@@ -94,6 +94,7 @@ pub(super) struct State {
 
 /// An open transaction.
 struct OpenTransaction {
+    /// The number of its first batch of entries.
     first_batch: u64,
     since: Timestamp,
     commands: usize,
@@ -144,6 +145,12 @@ impl Writer {
     /// The newest time of any applied entry.
     pub(super) async fn clock(&self) -> Timestamp {
         self.state.lock().await.machine.clock
+    }
+
+    /// Waits for the running write or commit.
+    #[cfg(test)]
+    pub(super) async fn wait_idle(&self) -> Result<(), DbError> {
+        self.connection.lock().await.map(drop)
     }
 
     /// Whether any message for the target is waiting without a claim.
@@ -377,7 +384,7 @@ impl State {
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
         let Self { connection, machine, set, .. } = self;
         let (replies, mut effects) = apply::entries(connection, machine, set, node, entries).await?;
-        // A reader would have to commit first, so read the messages to deliver here.
+        // A reader would have to commit first, so read the messages to deliver here. Each is in the set, so none is left over.
         for grant in &mut effects.granted {
             let ids: Vec<MessageId> = grant.claims.iter().map(|claim| claim.message).collect();
             (grant.messages, _) = self.uncommitted_messages(&ids).await?;

@@ -236,9 +236,8 @@ impl Applier<'_> {
 
 /// How long the first ready message of a target has been waiting, for the age limit of backlogs.
 ///
-/// The answer is one index lookup for each priority. It is not looked up for every message: a lower bound in
-/// memory is enough until the bound itself reaches the age limit. The decision depends only on the messages, so every node
-/// decides the same, regardless of what it has in memory.
+/// The answer is one index lookup for each priority. It is not looked up for every message: a lower bound is enough until it
+/// reaches the age limit. The decision depends only on the messages, so every node decides the same, whatever it has cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct FirstDueBound {
     /// No waiting message became due before this.

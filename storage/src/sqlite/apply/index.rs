@@ -93,6 +93,16 @@ impl Indexes {
         self.counts.get(target).copied().unwrap_or(0)
     }
 
+    /// Whether the row is claimed, or all that must go before it are cached. Otherwise it is in a backlog, and will not end soon.
+    pub(super) fn is_near_head(&self, row: &DeliveryRow) -> bool {
+        let is_read = |index: Option<&Index>, at| index.is_some_and(|index| at < index.unread);
+        match queue_position(row) {
+            Some((Queue::Leased, _)) => true,
+            Some((queue, at)) => is_read(self.queues.get(&queue), at),
+            None => key_position(row).is_some_and(|(key, at)| is_read(self.keys.get(&key), at)),
+        }
+    }
+
     pub(super) fn insert(&mut self, row: &DeliveryRow) {
         *self.counts.entry(row.target.clone()).or_default() += 1;
         self.for_each_index(row, |index, at| {

@@ -157,7 +157,7 @@ impl WorkingSet {
         self.insert(row.id, CachedMessage::stored(row.seq, None, Some(row)));
     }
 
-    /// Forgets a message that has no unwritten change, so that readers ask the open transaction.
+    /// Forgets a message whose rows are deleted.
     pub(super) fn remove(&mut self, id: MessageId) {
         if let Some(row) = self.messages.remove(&id).and_then(|cached| cached.delivery) {
             self.indexes.evict(&row);
@@ -216,7 +216,7 @@ impl WorkingSet {
     /// Ends the delay of the oldest changes. Returns whether enough are writable for a write.
     pub(in crate::sqlite) fn advance_writable(&mut self, now: Timestamp) -> bool {
         while let Some(&(id, since)) = self.dirty.get(self.writable) {
-            let is_delayed = self.delivery(id).is_some()
+            let is_delayed = self.delivery(id).is_some_and(|row| self.indexes.is_near_head(row))
                 && now.since(since) < WRITE_DELAY
                 && self.dirty.len() - self.writable <= MAX_DELAYED_CHANGES;
             if is_delayed {

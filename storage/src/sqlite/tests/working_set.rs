@@ -20,7 +20,7 @@ fn claimed(index: u64) -> Entry<Command> {
 }
 
 /// Applies one command; returns its reply.
-async fn run(machine: &mut SqliteMachine, command: Command) -> Reply {
+pub(super) async fn run(machine: &mut SqliteMachine, command: Command) -> Reply {
     let mut entry = entry(machine.applied().index + 1);
     entry.commands[0].command = command;
     let mark = mark(entry.index);
@@ -43,7 +43,7 @@ async fn deliver(machine: &mut SqliteMachine, index: u64) {
 }
 
 /// Makes every such statement fail.
-async fn forbid(machine: &SqliteMachine, name: &str, statement: &str) {
+pub(super) async fn forbid(machine: &SqliteMachine, name: &str, statement: &str) {
     let trigger =
         format!("CREATE TEMP TRIGGER {name} BEFORE {statement} BEGIN SELECT RAISE(ABORT, 'forbidden'); END");
     let mut paused = machine.writer().pause().await.unwrap();
@@ -98,6 +98,7 @@ async fn a_write_that_fails_after_the_replies_ends_the_machine_and_commits_nothi
     let mut machine = open(folder.path()).await.unwrap();
     forbid(&machine, "broken", "INSERT ON deliveries").await;
     apply(&mut machine, 1..=MANY).await;
+    machine.writer().wait_idle().await.unwrap_err();
     let ended = machine.apply(vec![entry(MANY + 1)], mark(MANY + 1)).await.unwrap_err();
     assert!(format!("{ended:?}").contains("forbidden"), "{ended:?}");
     assert!(machine.close().await.is_err());
@@ -147,4 +148,31 @@ async fn readers_that_wait_together_share_one_commit() {
     first.and(second).unwrap();
     drop((writer, machine));
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(1), "the second reader has committed, too");
+}
+
+#[tokio::test]
+async fn entries_are_applied_while_a_commit_waits_and_readers_miss_none_of_its_messages() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    let options = crate::sqlite::database::options(&folder.path().join("messages-0.db"));
+    let mut blocker = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    sqlx::query("BEGIN IMMEDIATE").execute(&mut blocker).await.unwrap();
+    insert(&mut machine, claimed(1)).await;
+    deliver(&mut machine, 1).await;
+    let now = Timestamp::from_millis(NOW).plus(MAX_TRANSACTION_AGE);
+    machine.apply(vec![Entry { now, ..entry(3) }], mark(3)).await.unwrap();
+    insert(&mut machine, claimed(4)).await;
+    deliver(&mut machine, 4).await;
+
+    let reader = machine.reader();
+    let mut reading = Box::pin(reader.record(id(1)));
+    let early = tokio::time::timeout(Duration::from_millis(100), &mut reading).await;
+    assert!(early.is_err(), "the message has left the set, and is not committed: {early:?}");
+    sqlx::query("ROLLBACK").execute(&mut blocker).await.unwrap();
+    assert_eq!(reading.await.unwrap().unwrap().status, Status::Delivered);
+
+    drop((reader, machine));
+    let machine = open(folder.path()).await.unwrap();
+    assert_eq!(machine.applied(), mark(3), "the commit has nothing of the later entries");
+    assert_eq!(existing_messages(&machine, 1..=4).await.unwrap().len(), 2);
 }
