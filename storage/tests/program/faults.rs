@@ -202,6 +202,8 @@ impl Harness {
 
     /// Damages the content of a message in the database, the first one being number 1.
     async fn damage(&self, number: i64) {
+        // Empties the working set, from which the node would deliver the intact message.
+        self.replicator.local.machine().await.close().await.unwrap();
         self.overwrite(number, "damaged").await;
     }
 

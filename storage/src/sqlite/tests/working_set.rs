@@ -143,8 +143,9 @@ async fn readers_that_wait_together_share_one_commit() {
     apply(&mut machine, 1..=1).await;
     let writer = machine.writer().clone();
     // The lock is fair: the first reader commits, an entry is applied, and then it is the second reader's turn.
+    // The entry's message has an older id, so it is looked up in the database, and waits for the commit.
     let (first, (), second) =
-        futures::join!(writer.make_visible(), apply(&mut machine, 2..=2), writer.make_visible());
+        futures::join!(writer.make_visible(), insert(&mut machine, entry(0)), writer.make_visible());
     first.and(second).unwrap();
     drop((writer, machine));
     assert_eq!(open(folder.path()).await.unwrap().applied(), mark(1), "the second reader has committed, too");
