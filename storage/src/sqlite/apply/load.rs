@@ -152,16 +152,10 @@ impl Applier<'_> {
 
     /// Adds the delivery rows that a query finds to the set. The query must select [`deliveries::select_all`].
     pub(super) async fn load_deliveries(&mut self, query: Query) -> Result<Vec<MessageId>, DbError> {
-        let rows = query
-            .fetch_all(self.connection.lock().await?.sql())
-            .await
-            .map_err(DbError::sql("looking for messages"))?;
-        let mut ids = Vec::with_capacity(rows.len());
-        for row in &rows {
-            if let Some(delivery) = deliveries::read(row)? {
-                ids.push(delivery.id);
-                self.set.cache_delivery(delivery);
-            }
+        let rows = deliveries::fetch(self.connection.lock().await?.sql(), query).await?;
+        let ids = rows.iter().map(|row| row.id).collect();
+        for row in rows {
+            self.set.cache_delivery(row);
         }
         Ok(ids)
     }

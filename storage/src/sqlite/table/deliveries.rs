@@ -349,6 +349,14 @@ async fn read_page(
     limit: usize,
 ) -> Result<Vec<DeliveryRow>, DbError> {
     let query = query.bind(from.value).bind(blob(from.id)).bind(i64::try_from(limit).unwrap_or(i64::MAX));
+    fetch(connection, query).await
+}
+
+/// Reads the rows that a query finds. It must select [`select_all`].
+pub(in crate::sqlite) async fn fetch(
+    connection: &mut SqliteConnection,
+    query: Query,
+) -> Result<Vec<DeliveryRow>, DbError> {
     let rows = query.fetch_all(connection).await.map_err(DbError::sql("looking for messages"))?;
     rows.iter().filter_map(|row| read(row).transpose()).collect()
 }

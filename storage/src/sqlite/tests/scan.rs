@@ -6,7 +6,7 @@ use hub_core::delivery::Ack;
 use hub_core::message::Priority;
 use hub_core::port::Take;
 
-use super::working_set::{forbid, run};
+use super::working_set::{forbid, run, run_at};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -32,14 +32,6 @@ fn ack(ids: &[MessageId]) -> Command {
 fn granted(reply: Reply) -> Vec<MessageId> {
     let Reply::Claimed(granted) = reply else { panic!("{reply:?}") };
     granted.iter().map(|one| one.message).collect()
-}
-
-/// Applies one command this many milliseconds after [`NOW`].
-async fn run_at(machine: &mut SqliteMachine, millis: i64, command: Command) -> Reply {
-    let index = machine.applied().index + 1;
-    let mut entry = Entry { now: Timestamp::from_millis(NOW + millis), ..entry(index) };
-    entry.commands[0].command = command;
-    machine.apply(vec![entry], mark(index)).await.unwrap().remove(0).remove(0)
 }
 
 #[tokio::test]

@@ -21,7 +21,12 @@ fn claimed(index: u64) -> Entry<Command> {
 
 /// Applies one command; returns its reply.
 pub(super) async fn run(machine: &mut SqliteMachine, command: Command) -> Reply {
-    let mut entry = entry(machine.applied().index + 1);
+    run_at(machine, 0, command).await
+}
+
+/// Like [`run`], this many milliseconds after [`NOW`].
+pub(super) async fn run_at(machine: &mut SqliteMachine, millis: i64, command: Command) -> Reply {
+    let mut entry = Entry { now: Timestamp::from_millis(NOW + millis), ..entry(machine.applied().index + 1) };
     entry.commands[0].command = command;
     let mark = mark(entry.index);
     machine.apply(vec![entry], mark).await.unwrap().remove(0).remove(0)
