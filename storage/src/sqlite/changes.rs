@@ -13,7 +13,7 @@ use super::table::{archive, attempts, audit, held};
 
 /// The rows of one write.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ChangeSet {
     pub(super) inserts: Vec<PendingInsert>,
     pub(super) updates: Vec<RowUpdate>,
     pub(super) open: Vec<DeliveryRow>,
@@ -27,7 +27,7 @@ pub(super) struct Changes {
     pub(super) archived: Vec<ArchiveEntry>,
 }
 
-impl Changes {
+impl ChangeSet {
     pub(super) async fn write(self, connection: &mut SqliteConnection) -> Result<(), DbError> {
         let holds: Vec<(&NewMessage, &HoldKind)> = self
             .inserts

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::task::TaskTracker;
 
 use super::apply::MachineState;
-use super::changes::Changes;
+use super::changes::ChangeSet;
 use super::error::DbError;
 use super::table::{backlog, machine};
 use super::vacuum::Vacuum;
@@ -39,7 +39,7 @@ pub(super) struct Session {
 }
 
 /// What a transaction writes last.
-pub(super) struct Commit {
+pub(super) struct PendingCommit {
     pub(super) mark: AppliedMark,
     /// With only the counters that have changed.
     pub(super) machine: MachineState,
@@ -84,7 +84,12 @@ impl WriteConnection {
     }
 
     /// Writes, and then commits if asked to. It runs as a task, so a caller that gives up leaves nothing half done.
-    pub(super) fn spawn_write(&self, mut session: SessionGuard, changes: Changes, commit: Option<Commit>) {
+    pub(super) fn spawn_write(
+        &self,
+        mut session: SessionGuard,
+        changes: ChangeSet,
+        commit: Option<PendingCommit>,
+    ) {
         // This stays if the task panics or is dropped.
         let source = std::io::ErrorKind::Interrupted.into();
         session.failure = Some(DbError::File { during: "writing the applied entries", source });
@@ -117,8 +122,8 @@ impl Session {
 
     async fn write(
         &mut self,
-        changes: Changes,
-        commit: Option<Commit>,
+        changes: ChangeSet,
+        commit: Option<PendingCommit>,
         committed_batches: &AtomicU64,
     ) -> Result<(), DbError> {
         self.begin().await?;

@@ -22,7 +22,7 @@ use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::apply::{self, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
-use super::changes::Changes;
+use super::changes::ChangeSet;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
@@ -30,7 +30,7 @@ use super::recount::recount;
 use super::table;
 use super::vacuum::{FreeBytes, Vacuum};
 use super::wal_checkpoint::{self, WalCheckpointer};
-use super::write_connection::{Commit, Session, SessionGuard, WriteConnection};
+use super::write_connection::{PendingCommit, Session, SessionGuard, WriteConnection};
 use super::{column, database, record};
 
 /// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages that every message
@@ -425,7 +425,7 @@ impl State {
     }
 
     /// Starts a write once the last one has ended, which bounds the changes in memory. Cancel safe.
-    async fn start_write(&mut self, take: fn(&mut WorkingSet) -> Changes) -> Result<(), DbError> {
+    async fn start_write(&mut self, take: fn(&mut WorkingSet) -> ChangeSet) -> Result<(), DbError> {
         let session = self.connection.lock().await?;
         self.connection.spawn_write(session, take(&mut self.set), None);
         self.set.trim();
@@ -437,7 +437,7 @@ impl State {
         let session = self.connection.lock().await?;
         let Some(transaction) = self.transaction.take() else { return Ok(()) };
         let changes = self.set.take_all();
-        let commit = Commit {
+        let commit = PendingCommit {
             mark: self.mark.clone(),
             machine: self.machine.to_commit(self.set.begin_commit()),
             commands: transaction.commands,

@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::Effects;
-use super::scan::Scanner;
+use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
@@ -94,7 +94,7 @@ impl Applier<'_> {
         self.set.take_all().write(session.sql()).await
     }
 
-    pub(super) fn scanner(&mut self) -> Scanner<'_> {
+    pub(super) fn scanner(&mut self) -> IndexScanner<'_> {
         self.machine.scanner(self.connection, self.set)
     }
 
@@ -257,8 +257,8 @@ impl MachineState {
         &'a self,
         connection: &'a WriteConnection,
         set: &'a mut WorkingSet,
-    ) -> Scanner<'a> {
-        Scanner { connection, set, backlog: &self.backlog }
+    ) -> IndexScanner<'a> {
+        IndexScanner { connection, set, backlog: &self.backlog }
     }
 
     /// What a commit stores: the state with the counters of the `changed` targets.

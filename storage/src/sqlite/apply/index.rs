@@ -14,19 +14,19 @@ use crate::sqlite::table::deliveries::{DeliveryRow, IndexPosition, TargetKey};
 
 /// The cached rows of one queue or ordering key, in the order of the database's index.
 #[derive(Debug)]
-pub(super) struct Index {
+pub(super) struct CachedIndex {
     cached: BTreeSet<IndexPosition>,
     /// From here on, the database may have rows that the set lacks.
     pub(super) unread: IndexPosition,
 }
 
-impl Default for Index {
+impl Default for CachedIndex {
     fn default() -> Self {
         Self { cached: BTreeSet::new(), unread: IndexPosition::MIN }
     }
 }
 
-impl Index {
+impl CachedIndex {
     /// The first cached rows in a range, which may be empty.
     pub(super) fn cached(&self, range: Range<IndexPosition>, limit: usize) -> Vec<IndexPosition> {
         self.cached.range(range.start..).take_while(|at| **at < range.end).take(limit).copied().collect()
@@ -73,18 +73,18 @@ pub(super) fn key_position(row: &DeliveryRow) -> Option<(TargetKey, IndexPositio
 
 /// All indexes of the working set.
 #[derive(Debug, Default)]
-pub(super) struct Indexes {
-    queues: HashMap<Queue, Index>,
-    keys: HashMap<TargetKey, Index>,
+pub(super) struct CachedIndexes {
+    queues: HashMap<Queue, CachedIndex>,
+    keys: HashMap<TargetKey, CachedIndex>,
     counts: HashMap<ServiceName, u64>,
 }
 
-impl Indexes {
-    pub(super) fn queue(&mut self, queue: Queue) -> &mut Index {
+impl CachedIndexes {
+    pub(super) fn queue(&mut self, queue: Queue) -> &mut CachedIndex {
         self.queues.entry(queue).or_default()
     }
 
-    pub(super) fn key(&mut self, key: TargetKey) -> &mut Index {
+    pub(super) fn key(&mut self, key: TargetKey) -> &mut CachedIndex {
         self.keys.entry(key).or_default()
     }
 
@@ -95,7 +95,7 @@ impl Indexes {
 
     /// Whether the row is claimed, or all that must go before it are cached. Otherwise it is in a backlog, and will not end soon.
     pub(super) fn is_near_head(&self, row: &DeliveryRow) -> bool {
-        let is_read = |index: Option<&Index>, at| index.is_some_and(|index| at < index.unread);
+        let is_read = |index: Option<&CachedIndex>, at| index.is_some_and(|index| at < index.unread);
         match queue_position(row) {
             Some((Queue::Leased, _)) => true,
             Some((queue, at)) => is_read(self.queues.get(&queue), at),
@@ -147,7 +147,7 @@ impl Indexes {
         self.keys.retain(|_, index| !index.cached.is_empty());
     }
 
-    fn for_each_index(&mut self, row: &DeliveryRow, visit: impl Fn(&mut Index, IndexPosition)) {
+    fn for_each_index(&mut self, row: &DeliveryRow, visit: impl Fn(&mut CachedIndex, IndexPosition)) {
         if let Some((queue, at)) = queue_position(row) {
             visit(self.queue(queue), at);
         }

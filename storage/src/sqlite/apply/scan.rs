@@ -23,13 +23,13 @@ const MAX_PAGE_SIZE: usize = 256;
 const WHOLE_INDEX: Range<IndexPosition> = IndexPosition::MIN..IndexPosition::MAX;
 
 /// Scans the open messages. Those that it returns are in the set afterwards. Every call is cancel safe.
-pub(in crate::sqlite) struct Scanner<'a> {
+pub(in crate::sqlite) struct IndexScanner<'a> {
     pub(super) connection: &'a WriteConnection,
     pub(super) set: &'a mut WorkingSet,
     pub(super) backlog: &'a BTreeMap<ServiceName, Counters>,
 }
 
-impl Scanner<'_> {
+impl IndexScanner<'_> {
     /// When the first waiting message of each priority became or becomes due. Those behind the head of an ordering key do not
     /// count.
     pub(super) async fn first_due(

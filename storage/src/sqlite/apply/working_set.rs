@@ -11,8 +11,8 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Attempt, NewMessage, Status};
 use hub_core::time::Timestamp;
 
-use super::index::Indexes;
-use crate::sqlite::changes::Changes;
+use super::index::CachedIndexes;
+use crate::sqlite::changes::ChangeSet;
 use crate::sqlite::command::ArchiveEntry;
 use crate::sqlite::table::deliveries::DeliveryRow;
 use crate::sqlite::table::idempotency::{KeyRow, ScopedKey};
@@ -78,7 +78,7 @@ impl CachedMessage {
         self.accepted.as_ref().filter(|_| !self.is_stored)
     }
 
-    fn move_changes(&mut self, id: MessageId, changes: &mut Changes) {
+    fn move_changes(&mut self, id: MessageId, changes: &mut ChangeSet) {
         let update = self.update.take();
         match self.unwritten().cloned() {
             // A message that has already ended is inserted with its end.
@@ -104,7 +104,7 @@ impl CachedMessage {
 #[derive(Default)]
 pub(in crate::sqlite) struct WorkingSet {
     messages: HashMap<MessageId, Box<CachedMessage>>,
-    pub(super) indexes: Indexes,
+    pub(super) indexes: CachedIndexes,
     pub(super) keys: HashMap<ScopedKey, KeyRow>,
     /// No message in the database has a greater id; `None` until it is looked up. Ids begin with the time, so this shows that
     /// a message is new.
@@ -228,13 +228,13 @@ impl WorkingSet {
     }
 
     /// Takes the changes that no longer wait. The caller must write them before anything reads the database.
-    pub(in crate::sqlite) fn take_writable(&mut self) -> Changes {
+    pub(in crate::sqlite) fn take_writable(&mut self) -> ChangeSet {
         let keys = self.new_keys.drain(..).filter_map(|key| self.keys.get(&key).map(|row| (key, *row)));
-        let mut changes = Changes {
+        let mut changes = ChangeSet {
             keys: keys.collect(),
             audits: std::mem::take(&mut self.audits),
             archived: std::mem::take(&mut self.archived),
-            ..Changes::default()
+            ..ChangeSet::default()
         };
         for (id, _) in self.dirty.drain(..std::mem::take(&mut self.writable)) {
             if let Some(cached) = self.messages.get_mut(&id) {
@@ -247,7 +247,7 @@ impl WorkingSet {
     }
 
     /// Like [`Self::take_writable`], for all changes.
-    pub(in crate::sqlite) fn take_all(&mut self) -> Changes {
+    pub(in crate::sqlite) fn take_all(&mut self) -> ChangeSet {
         self.writable = self.dirty.len();
         self.take_writable()
     }
