@@ -21,7 +21,7 @@ COPY ${BINARY} /message-hub
 FROM program${BINARY:+-given} AS chosen
 
 FROM ${BASE}
-ARG VERSION=0.3.0
+ARG VERSION=0.4.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Message Hub" \
       org.opencontainers.image.description="Carries messages between services, from any node, and loses none" \

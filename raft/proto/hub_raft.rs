@@ -117,6 +117,9 @@ pub struct VoteRequest {
     pub last_log_id: ::core::option::Option<LogId>,
     #[prost(bool, tag = "4")]
     pub leadership_transfer: bool,
+    /// With a transfer: the leader that hands over. Absent from version 0.3.
+    #[prost(message, optional, tag = "5")]
+    pub transfer_from: ::core::option::Option<Vote>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteReply {

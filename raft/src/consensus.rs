@@ -10,19 +10,16 @@ use futures::{FutureExt, StreamExt};
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::raft::{
-    AppendEntriesRequest, ClientWriteResult, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, ClientWriteResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
 use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{ChangeMembers, Config, Raft, ReadPolicy};
+use openraft::{ChangeMembers, Config, ConfigError, Raft, ReadPolicy};
 
 use crate::log_store::LogStore;
 use crate::network::Network;
-use crate::state_machine::{Adapter, SnapshotSource};
-use crate::type_config::{C, EntryBytes, LeaderId, LogId, Metrics, NodeAddr, OnComplete, Vote};
-
-type SnapshotOf = Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>;
+use crate::state_machine::Adapter;
+use crate::type_config::{C, EntryBytes, LeaderId, LogId, Metrics, NodeAddr, OnComplete, Snapshot, Vote};
 
 /// What a node knows about the log at one moment.
 pub(crate) struct LogState {
@@ -47,7 +44,7 @@ impl Consensus {
         network: Network,
         log: LogStore,
         adapter: Adapter,
-    ) -> BoxFuture<'static, Result<Self, Fatal<C>>> {
+    ) -> BoxFuture<'static, Result<Self, RaftError<C, ConfigError>>> {
         async move { Raft::build(node, config, network, log, adapter).await.map(Self) }.boxed()
     }
 
@@ -100,7 +97,7 @@ impl Consensus {
         self.0.runtime_config().heartbeat(may);
     }
 
-    /// Sets whether the timer runs that starts elections and sends regular heartbeats.
+    /// Sets whether the timer runs that sends regular heartbeats.
     pub(crate) fn allow_ticks(&self, may: bool) {
         self.0.runtime_config().tick(may);
     }
@@ -111,7 +108,7 @@ impl Consensus {
     }
 
     /// The state as a snapshot that another node can install; `None` if nothing has been applied yet.
-    pub(crate) fn snapshot(&self) -> BoxFuture<'_, Result<Option<SnapshotOf>, RaftError<C>>> {
+    pub(crate) fn snapshot(&self) -> BoxFuture<'_, Result<Option<Snapshot>, RaftError<C>>> {
         async move { self.0.get_snapshot().await }.boxed()
     }
 
@@ -191,7 +188,7 @@ impl Consensus {
     pub(crate) fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<C>, Fatal<C>>> {
+    ) -> BoxStream<'static, Result<AppendResult<C>, Fatal<C>>> {
         self.0.stream_append(requests).boxed()
     }
 
@@ -221,7 +218,7 @@ impl Consensus {
     pub(crate) fn install_snapshot(
         &self,
         vote: Vote,
-        snapshot: SnapshotOf,
+        snapshot: Snapshot,
     ) -> BoxFuture<'_, Result<SnapshotResponse<C>, Fatal<C>>> {
         self.0.install_full_snapshot(vote, snapshot).boxed()
     }

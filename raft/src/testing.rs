@@ -13,7 +13,7 @@ use futures::stream::BoxStream;
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 use tokio::net::TcpListener;
@@ -79,7 +79,7 @@ impl GroupEndpoint for FakeFollower {
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>> {
+    ) -> BoxStream<'static, Result<AppendResult<C>, Status>> {
         if !self.accepts_entries {
             return requests.filter_map(|_| std::future::pending()).boxed();
         }
@@ -89,7 +89,7 @@ impl GroupEndpoint for FakeFollower {
         requests.map(move |request| Ok(Ok(last(request)))).boxed()
     }
 
-    async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<StreamAppendResult<C>, Status> {
+    async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<AppendResult<C>, Status> {
         self.heartbeats.fetch_add(1, Ordering::Relaxed);
         if self.is_slow.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use openraft::RaftTypeConfig;
 use openraft::raft::responder::Responder;
 
+use crate::state_machine::SnapshotSource;
+
 /// A log entry's payload, encoded by `hub_core::codec::encode_batch`. The consensus layer never decodes it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EntryBytes(pub Bytes);
@@ -61,7 +63,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<EntryBytes, u64, NodeAddr>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, NodeAddr>;
+    type Payload = openraft::EntryPayload<EntryBytes, Membership>;
     type Entry = openraft::Entry<Self::LeaderId, Self::Payload>;
     type Responder<T>
         = OnComplete<T>
@@ -84,6 +88,7 @@ pub(crate) type Payload = openraft::type_config::alias::PayloadOf<C>;
 pub(crate) type Membership = openraft::Membership<u64, NodeAddr>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<C>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<C>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotSource>;
 pub(crate) type Metrics = openraft::RaftMetrics<C>;
 
 /// A log id from its parts.

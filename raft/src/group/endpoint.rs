@@ -12,7 +12,7 @@ use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{ProposeError, SnapshotFile, StateMachine, Submitted};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 use openraft::storage::Snapshot;
@@ -178,7 +178,7 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>> {
+    ) -> BoxStream<'static, Result<AppendResult<C>, Status>> {
         let record_contact = self.leader_contact_recorder();
         let headroom = self.transport.headroom().clone();
         let at_end = self.transport.headroom().clone();
@@ -198,7 +198,7 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
         responses.chain(futures::stream::once(refusal).filter_map(futures::future::ready)).boxed()
     }
 
-    async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<StreamAppendResult<C>, Status> {
+    async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<AppendResult<C>, Status> {
         self.vote_hold.check_leader(&request.vote)?;
         self.leader_contact_recorder()(&request);
         if let Some(refusal) =

@@ -202,7 +202,7 @@ pub(super) async fn watch_leadership<M: StateMachine>(
     let mut seen = Leadership::default();
     let mut since = core.clock.instant();
     loop {
-        // The timer fires about a hundred times a second, which would keep an idle node busy.
+        // The timer would keep an idle node busy.
         core.raft.allow_ticks(!core.is_sole_member());
         let current = core.current_leadership();
         let instant = core.clock.instant();

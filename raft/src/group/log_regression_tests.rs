@@ -58,8 +58,7 @@ impl Node {
 
     /// Whether it would consider a candidate whose log ends at `last`.
     async fn considers(&self, last: Option<LogId>) -> bool {
-        let request =
-            VoteRequest { vote: Vote::new(1_000, LAGGING), last_log_id: last, leadership_transfer: false };
+        let request = VoteRequest::new(Vote::new(1_000, LAGGING), last);
         self.toys.core.pre_vote(request).await.is_ok()
     }
 }

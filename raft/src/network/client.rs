@@ -18,10 +18,9 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::AsyncReadExt;
@@ -35,7 +34,7 @@ use crate::metrics::GroupMetrics;
 use crate::proto::raft_client::RaftClient;
 use crate::proto::{self as pb, Malformed};
 use crate::state_machine::{SnapshotSource, TempSnapshot};
-use crate::type_config::{C, LeaderId, LogId, NodeAddr, Vote};
+use crate::type_config::{C, LogId, NodeAddr, Snapshot, Vote};
 
 type Client = RaftClient<tonic::transport::Channel>;
 
@@ -124,7 +123,8 @@ impl PeerClient {
             group: self.network.group.to_string(),
             vote: Some(pb::vote_to_proto(&request.vote)),
             last_log_id: request.last_log_id.as_ref().map(pb::log_id_to_proto),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
+            transfer_from: request.leadership_transfer_from.as_ref().map(pb::vote_to_proto),
         }
     }
 
@@ -147,7 +147,7 @@ impl PeerClient {
     }
 }
 
-type ResponseStream<'s> = BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>;
+type ResponseStream<'s> = BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>;
 
 /// Opening a stream may include connecting, so it gets this long even if the heartbeat interval is short.
 const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -323,7 +323,7 @@ impl NetSnapshot<C> for PeerClient {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
@@ -347,7 +347,7 @@ impl PeerClient {
     async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>,
+        snapshot: Snapshot,
         limit: Duration,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let SnapshotSource::Export(export) = snapshot.snapshot else {

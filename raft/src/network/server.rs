@@ -10,7 +10,7 @@ use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::Trouble;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -22,7 +22,7 @@ use super::transport::TransportInner;
 use super::{breaker, repair, stats};
 use crate::proto::raft_server::Raft;
 use crate::proto::{self as pb, Hub, Malformed};
-use crate::type_config::C;
+use crate::type_config::{C, Vote};
 
 /// Parts of a snapshot as they arrive.
 pub(crate) type SnapshotParts = BoxStream<'static, Result<bytes::Bytes, Status>>;
@@ -33,8 +33,8 @@ pub(crate) trait GroupEndpoint: Send + Sync {
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<C>, Status>>;
-    async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<StreamAppendResult<C>, Status>;
+    ) -> BoxStream<'static, Result<AppendResult<C>, Status>>;
+    async fn heartbeat(&self, request: AppendEntriesRequest<C>) -> Result<AppendResult<C>, Status>;
     async fn vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status>;
     async fn pre_vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status>;
     async fn transfer(&self, request: TransferLeaderRequest<C>) -> Result<TransferLeaderResponse<C>, Status>;
@@ -83,11 +83,20 @@ impl PeerService {
     }
 }
 
-fn vote_request(request: &pb::VoteRequest) -> Result<VoteRequest<C>, Malformed> {
+fn vote_request(request: &pb::VoteRequest, group: &dyn GroupEndpoint) -> Result<VoteRequest<C>, Malformed> {
+    let leadership_transfer_from = match &request.transfer_from {
+        Some(vote) => Some(pb::vote_from_proto(Some(vote))?),
+        // Version 0.3 does not name the leader that hands over, so it is taken to be the one that this node follows.
+        None => request.leadership_transfer.then(|| {
+            let status = group.status();
+            Vote::new_committed(status.term, status.leader)
+        }),
+    };
+
     Ok(VoteRequest {
         vote: pb::vote_from_proto(request.vote.as_ref())?,
         last_log_id: request.last_log_id.as_ref().map(pb::log_id_from_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from,
     })
 }
 
@@ -135,14 +144,16 @@ impl Raft for PeerService {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
         Self::require_member(&request)?;
         let request = request.into_inner();
-        let reply = self.group(&request.group)?.vote(vote_request(&request)?).await?;
+        let group = self.group(&request.group)?;
+        let reply = group.vote(vote_request(&request, &*group)?).await?;
         Ok(Response::new(pb::vote_reply_to_proto(&reply)))
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
         Self::require_member(&request)?;
         let request = request.into_inner();
-        let reply = self.group(&request.group)?.pre_vote(vote_request(&request)?).await?;
+        let group = self.group(&request.group)?;
+        let reply = group.pre_vote(vote_request(&request, &*group)?).await?;
         Ok(Response::new(pb::vote_reply_to_proto(&reply)))
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderResponse,
     VoteResponse,
 };
 use openraft::vote::RaftVote;
@@ -133,22 +133,22 @@ pub(crate) fn append_request_from_proto(
     })
 }
 
-pub(crate) fn append_reply_to_proto(result: &StreamAppendResult<C>) -> pb::AppendReply {
+pub(crate) fn append_reply_to_proto(result: &AppendResult<C>) -> pb::AppendReply {
     use pb::append_reply::Result as R;
     let result = match result {
         Ok(last) => R::Appended(pb::Appended { last: last.as_ref().map(log_id_to_proto) }),
-        Err(StreamAppendError::Conflict(id)) => R::Conflict(log_id_to_proto(id)),
-        Err(StreamAppendError::HigherVote(vote)) => R::HigherVote(vote_to_proto(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => R::Conflict(log_id_to_proto(log_id)),
+        Err(AppendError::HigherVote(vote)) => R::HigherVote(vote_to_proto(vote)),
     };
     pb::AppendReply { result: Some(result) }
 }
 
-pub(crate) fn append_reply_from_proto(reply: &pb::AppendReply) -> Result<StreamAppendResult<C>, Malformed> {
+pub(crate) fn append_reply_from_proto(reply: &pb::AppendReply) -> Result<AppendResult<C>, Malformed> {
     use pb::append_reply::Result as R;
     Ok(match reply.result.as_ref().ok_or(Malformed("append reply without result"))? {
         R::Appended(appended) => Ok(appended.last.as_ref().map(log_id_from_proto)),
-        R::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_proto(id))),
-        R::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_proto(Some(vote))?)),
+        R::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_proto(id), hint: None }),
+        R::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_proto(Some(vote))?)),
     })
 }
 

@@ -12,7 +12,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use hub_core::codec::CodecError;
 use hub_core::error::code;
 use hub_core::port::{AppliedMark, SnapshotFile, StateMachineError};
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
@@ -25,7 +25,7 @@ use crate::failure::FirstFault;
 use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
 use crate::proto::state_to_proto;
-use crate::type_config::{self, C, EntryBytes, LogId, Payload, SnapshotMeta, StoredMembership};
+use crate::type_config::{self, C, EntryBytes, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership};
 
 /// Maximum size of one call of the machine's `apply`. A single larger entry is applied alone.
 const MAX_APPLY_COMMANDS: usize = 1_000;
@@ -247,12 +247,7 @@ impl RaftStateMachine<C> for Adapter {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<
-        Option<Snapshot<crate::type_config::LeaderId, u64, crate::type_config::NodeAddr, SnapshotSource>>,
-        io::Error,
-    > {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         if self.applied.borrow().is_none() {
             return Ok(None);
         }

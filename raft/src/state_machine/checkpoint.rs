@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use hub_core::port::{Checkpoint, StateMachineError};
-use openraft::storage::{RaftSnapshotBuilder, Snapshot};
+use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 
 use super::mark::meta_from_mark;
 use super::snapshot::{Export, SnapshotSource};
 use crate::failure::FirstFault;
-use crate::type_config::{C, LeaderId, NodeAddr, SnapshotMeta};
+use crate::type_config::{C, Snapshot, SnapshotMeta};
 
 /// The newest checkpoint, and a copy for followers that is at least as new. Clones share them.
 #[derive(Clone, Default)]
@@ -78,7 +78,7 @@ impl SnapshotBuilder {
 impl RaftSnapshotBuilder<C> for SnapshotBuilder {
     type SnapshotData = SnapshotSource;
 
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot<LeaderId, u64, NodeAddr, SnapshotSource>> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         self.finish().await?;
         Ok(Snapshot { meta: self.latest.checkpoint(), snapshot: SnapshotSource::Mark })
     }
