@@ -42,6 +42,9 @@ enum Command {
         /// Replace the file if there is one.
         #[arg(long)]
         force: bool,
+        /// Leave out the finished messages that nothing needs. Open messages, dead letters and idempotency keys stay.
+        #[arg(long)]
+        without_history: bool,
     },
     /// Check a whole backup, and show its content.
     Verify {
@@ -85,21 +88,21 @@ const SUMMARY: &[Column] = &[
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match args.command {
-        Command::Save { file, .. } if file == Path::new("-") => {
+        Command::Save { file, without_history, .. } if file == Path::new("-") => {
             if io::stdout().is_terminal() {
                 let detail = "a backup is not for a terminal: name a file, or send the output to a program";
                 return Err(Failure::Usage(detail.to_owned()));
             }
-            let download = args.client.client()?.download(Call::get(BACKUP_PATH)).await?;
+            let download = args.client.client()?.download(backup_call(without_history)).await?;
             copy_verified(download, &mut io::stdout().lock()).await.map(drop)
         }
-        Command::Save { file, force } => {
+        Command::Save { file, force, without_history } => {
             let file = arg_parsers::expand_path(&file)?;
             let mut stop = ShutdownSignal::new()?;
             // If the work is dropped, the unfinished file is removed.
             tokio::select! {
                 biased;
-                saved = save(&args.client, &file, force) => saved,
+                saved = save(&args.client, backup_call(without_history), &file, force) => saved,
                 () = stop.recv() => Err(Failure::failed(anyhow::anyhow!("stopped: nothing was saved"))),
             }
         }
@@ -120,9 +123,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-async fn save(client: &ClientArgs, file: &Path, force: bool) -> Result<(), Failure> {
+fn backup_call(without_history: bool) -> Call {
+    // Nodes before version 0.4 refuse the parameter.
+    let query = if without_history { "?without_history=true" } else { "" };
+    Call::get(format!("{BACKUP_PATH}{query}"))
+}
+
+async fn save(client: &ClientArgs, call: Call, file: &Path, force: bool) -> Result<(), Failure> {
     let new = AtomicFile::create(file, force)?;
-    let download = client.client()?.download(Call::get(BACKUP_PATH)).await?;
+    let download = client.client()?.download(call).await?;
     let (header, bytes) = new.write_and_commit(download).await?;
     output::note(&format!("saved {bytes} bytes, as of {}, to {}", header.at, file.display()));
     Ok(())

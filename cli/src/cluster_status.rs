@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use message_hub_client::{Call, Client, ClusterView, GroupView, NodeView};
+use hub_core::size::format_bytes;
+use message_hub_client::{Call, CatchUpView, Client, ClusterView, GroupView, NodeView};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -84,8 +85,20 @@ pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> 
         if view.leader.is_none() {
             super::output::note(&format!("group {group} has no leader at the moment"));
         }
+        view.catching_up.iter().for_each(|follower| note_catch_up(&group, follower));
     }
     Ok(())
+}
+
+fn note_catch_up(group: &str, follower: &CatchUpView) {
+    let node = follower.node;
+    if let Some(percent) = (follower.sent_bytes * 100).checked_div(follower.snapshot_bytes) {
+        let size = format_bytes(follower.snapshot_bytes);
+        super::output::note(&format!("node {node} gets a snapshot of {group}: {percent} % of {size}"));
+    }
+    if let Some(error) = &follower.error {
+        super::output::note(&format!("node {node} does not catch up in {group}: {error}"));
+    }
 }
 
 async fn fetch_views(client: &Client, first: &ClusterView) -> BTreeMap<u64, ClusterView> {

@@ -9,6 +9,7 @@ pub mod codec;
 pub mod control;
 pub mod delivery;
 pub mod fairness;
+pub mod history;
 pub mod invariant;
 pub mod job;
 pub mod json;
@@ -29,4 +30,4 @@ pub mod topic;
 pub mod trace;
 pub mod transaction;
 
-pub use hub_types::{backoff, error, hash, hold, id, origin, shell};
+pub use hub_types::{backoff, error, hash, hold, id, origin, shell, size};

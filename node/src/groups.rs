@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::port::{
-    AuditLog, BreakerProjection, ConsumerQueue, DeliveryQueue, MessageStore, Replicator,
+    AuditLog, BreakerProjection, ConsumerQueue, DeliveryQueue, MessageStore, Replicator, StoreStatus,
     TransactionProjection, TransactionStore,
 };
+use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::StoreChecks;
 use hub_node_workers::worker::breaker;
 use hub_node_workers::worker::delivery::Handle;
 use hub_raft::{ControlGroup, Group, View};
-use hub_storage::sqlite::SqliteMachine;
+use hub_storage::sqlite::{Reader, SqliteMachine};
 use tokio::sync::watch;
 
 use crate::context::NodeContext;
@@ -83,6 +84,10 @@ pub(crate) struct MessagePlane {
     pub consumers: Arc<dyn ConsumerQueue>,
     /// The replicated group that stores them; `None` if a database does.
     pub group: Option<MessageGroup>,
+    /// This node's database of them; `None` with PostgreSQL.
+    pub reader: Option<Reader>,
+    /// Its last measurement.
+    pub store_status: Reloadable<Option<StoreStatus>>,
     /// Projections for programs that query the database; `None` if there is none.
     pub projections: Option<Projections>,
     /// The checks of the store, and of the split-brain detector.
@@ -92,8 +97,19 @@ pub(crate) struct MessagePlane {
 impl MessagePlane {
     /// Leaves the group and closes everything that is open.
     pub(crate) async fn shutdown(self) {
-        let Self { store, transactions, audit, queue, consumers, group, projections, checks } = self;
-        drop((store, transactions, audit, queue, consumers, projections, checks));
+        let Self {
+            store,
+            transactions,
+            audit,
+            queue,
+            consumers,
+            group,
+            reader,
+            store_status: _,
+            projections,
+            checks,
+        } = self;
+        drop((store, transactions, audit, queue, consumers, reader, projections, checks));
         if let Some(group) = group {
             group.shutdown().await;
         }

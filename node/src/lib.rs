@@ -16,6 +16,7 @@ pub mod database;
 pub mod doctor;
 pub mod error;
 mod groups;
+mod history;
 pub mod identity;
 mod open_files;
 mod outbound;

@@ -175,6 +175,7 @@ pub struct SnapshotHeader {
     pub state: ::core::option::Option<AppliedState>,
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
+    /// Of all bytes. Only with the call `Snapshot`: a chunk has its own.
     #[prost(uint32, tag = "5")]
     pub crc32c: u32,
 }
@@ -195,6 +196,29 @@ pub mod snapshot_part {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReply {
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<Vote>,
+}
+/// A part of a snapshot. The leader repeats it until it gets a reply.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SnapshotChunk {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<SnapshotHeader>,
+    /// Tells the transfers of one leader apart.
+    #[prost(uint64, tag = "2")]
+    pub transfer: u64,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// Empty after the last byte, which asks for the install.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub data: ::prost::bytes::Bytes,
+    /// Of all bytes up to the end of this chunk.
+    #[prost(uint32, tag = "5")]
+    pub crc32c: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotChunkReply {
+    /// Set when the transfer is over: the snapshot is installed, or the node has a higher vote.
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
 }
@@ -576,6 +600,17 @@ pub struct StatusReply {
     /// The generation of its cluster; 0 from version 0.2.
     #[prost(uint64, tag = "9")]
     pub generation: u64,
+    /// Absent before version 0.4, and if a database stores the messages.
+    #[prost(message, optional, tag = "10")]
+    pub volume: ::core::option::Option<Volume>,
+}
+/// As `history::Volume`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Volume {
+    #[prost(uint64, tag = "1")]
+    pub usable_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub available_bytes: u64,
 }
 /// A check of a node that does not succeed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1083,6 +1118,7 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("hub.raft.v1.Raft", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
+        /// From and to version 0.3, which does not know `PutSnapshotChunk`.
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPart>,
@@ -1145,6 +1181,7 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::TransferReply>, tonic::Status>;
+        /// From and to version 0.3, which does not know `PutSnapshotChunk`.
         async fn snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPart>>,
@@ -1548,4 +1585,5 @@ unary_service! {
     "/hub.raft.v1.Hub/Promise" promise(PromiseRequest) -> PromiseReply;
     "/hub.raft.v1.Hub/Copy" copy(CopyRequest) -> CopyReply;
     "/hub.raft.v1.Hub/Recall" recall(RecallRequest) -> RecallReply;
+    "/hub.raft.v1.Hub/PutSnapshotChunk" put_snapshot_chunk(SnapshotChunk) -> SnapshotChunkReply;
 }

@@ -53,7 +53,7 @@ pub struct GroupOptions {
     pub name: Arc<str>,
     /// Folder of its log.
     pub log_dir: PathBuf,
-    /// Folder for copies of the state that are being sent or received; emptied at start.
+    /// Folder for copies of the state that are being received, or written for a backup; emptied at start.
     pub snapshot_dir: PathBuf,
     /// Sizes of the log.
     pub log: LogOptions,

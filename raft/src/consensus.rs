@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use hub_core::port::PendingSnapshot;
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::raft::{
@@ -107,9 +108,11 @@ impl Consensus {
         async move { self.0.trigger().snapshot().await }.boxed()
     }
 
-    /// The state as a snapshot that another node can install; `None` if nothing has been applied yet.
-    pub(crate) fn snapshot(&self) -> BoxFuture<'_, Result<Option<Snapshot>, RaftError<C>>> {
-        async move { self.0.get_snapshot().await }.boxed()
+    /// The state machine's snapshot.
+    pub(crate) fn snapshot(&self) -> BoxFuture<'_, Result<PendingSnapshot, Fatal<C>>> {
+        self.0
+            .with_state_machine(|machine: &mut Adapter| std::future::ready(machine.snapshot()).boxed())
+            .boxed()
     }
 
     /// Deletes entries up to this one, except those that no checkpoint covers yet or that are being sent to a follower.
@@ -219,8 +222,9 @@ impl Consensus {
         &self,
         vote: Vote,
         snapshot: Snapshot,
-    ) -> BoxFuture<'_, Result<SnapshotResponse<C>, Fatal<C>>> {
-        self.0.install_full_snapshot(vote, snapshot).boxed()
+    ) -> BoxFuture<'static, Result<SnapshotResponse<C>, Fatal<C>>> {
+        let raft = self.0.clone();
+        async move { raft.install_full_snapshot(vote, snapshot).await }.boxed()
     }
 
     /// Stores what the state machine has applied. The error says why not.

@@ -11,6 +11,7 @@ mod metrics;
 mod network;
 mod peers;
 mod proto;
+mod snapshot;
 mod spawn;
 mod state_machine;
 #[cfg(test)]
@@ -22,15 +23,15 @@ mod type_config;
 
 pub use config::{GroupOptions, Profile};
 pub use failure::GroupFailure;
-pub use group::{ExportedSnapshot, Group, GroupStatus, PendingExport};
+pub use group::{Group, GroupStatus};
 pub use log_store::{LogOptions, OpenError, Rebuild, RecoveredLog};
 pub use membership::{
     ControlGroup, JoinClient, JoinError, JoinRequest, JoinResponse, MembershipReconciler, ProbedNode,
     ReconcilerOptions,
 };
 pub use network::{
-    BootstrapPromiseFn, BreakerRpc, ClusterKey, HandshakeError, HeadroomTracker, HealthRpc, Invitation,
-    Refusal, RepairRpc, StatsFn, StatsRpc, Transport, TransportOptions, TroublesFn,
+    BootstrapPromiseFn, BreakerRpc, ClusterKey, DiskSpace, HandshakeError, HeadroomTracker, HealthRpc,
+    Invitation, Refusal, RepairRpc, StatsFn, StatsRpc, Transport, TransportOptions, TroublesFn,
 };
 pub use peers::Peers;
 pub use state_machine::{MemoryOptions, MemoryState, View, with_single_member};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use hub_core::history::Volume;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, Trouble};
 use hub_core::time::{ClockSample, Timestamp};
@@ -124,6 +125,10 @@ impl Peers {
             return false;
         };
         self.transport.headroom().record_peer(node, reply.disk_low);
+        if let Some(pb::Volume { usable_bytes, available_bytes }) = reply.volume {
+            self.transport.headroom().record_volume(node, Volume { usable_bytes, available_bytes });
+        }
+
         let votes = !reply.leaving && reply.groups.len() >= self.transport.inner.groups().len();
         let logged = reply.groups.iter().map(|group| (group.group.clone(), group.last_log_index)).collect();
         let applied = reply.groups.into_iter().map(|group| (group.group, group.applied_index)).collect();

@@ -110,6 +110,14 @@ impl GroupEndpoint for FakeFollower {
     }
 
     async fn snapshot(&self, _: pb::SnapshotHeader, _: SnapshotParts) -> Result<pb::SnapshotReply, Status> {
+        refused()
+    }
+
+    async fn put_snapshot_chunk(
+        &self,
+        _: pb::SnapshotHeader,
+        _: pb::SnapshotChunk,
+    ) -> Result<pb::SnapshotChunkReply, Status> {
         self.snapshot_received.notify_one();
         refused()
     }

@@ -125,12 +125,7 @@ pub(crate) fn count(value: &Value) -> String {
 
 /// A size in bytes.
 pub(crate) fn bytes(value: &Value) -> String {
-    const STEPS: [(i64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    let Some(size) = value.as_i64() else { return "–".to_owned() };
-    match STEPS.iter().find(|(step, _)| size >= *step) {
-        Some((step, unit)) => format!("{}.{} {unit}", size / step, size % step * 10 / step),
-        None => format!("{size} B"),
-    }
+    u64::try_from(value.clone()).map_or_else(|_| "–".to_owned(), hub_types::size::format_bytes)
 }
 
 /// The name of a state in words: `dead_letter` is "dead letter".

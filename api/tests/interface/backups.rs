@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hub_core::access::Scope;
 use hub_core::control::{Machine, RestoreParams};
 use hub_core::error::code;
-use hub_core::port::{Backup, BackupError, Backups, ReadError};
+use hub_core::port::{Backup, BackupError, BackupScope, Backups, ReadError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -33,7 +33,7 @@ impl Backup for FakeBackup {
 
 #[async_trait]
 impl Backups for FakeBackups {
-    async fn begin(&self, _: Instant) -> Result<Box<dyn Backup>, BackupError> {
+    async fn begin(&self, _: BackupScope, _: Instant) -> Result<Box<dyn Backup>, BackupError> {
         match self.refuses.lock().clone() {
             Some(error) => Err(error),
             None => Ok(Box::new(FakeBackup(["one ", "two"].map(Bytes::from).into()))),

@@ -566,6 +566,7 @@ impl ClusterControl for FakeCluster {
             nodes: (1..=3).map(node).collect(),
             formats: Formats::default(),
             restore_hold: None,
+            store: None,
         }
     }
 

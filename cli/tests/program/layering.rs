@@ -11,10 +11,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hub-types", &[]),
     ("hub-core", &["hub-types"]),
     ("hub-tls", &["hub-types"]),
+    ("hub-failpoint", &[]),
     // They replace published crates that openraft and sqlx use.
     ("base2histogram", &[]),
     ("webpki-roots", &[]),
-    ("hub-raft", &["hub-core", "hub-tls"]),
+    ("hub-raft", &["hub-core", "hub-failpoint", "hub-tls"]),
     ("hub-storage", &["hub-core", "hub-tls", "hub-storage", "hub-test-servers"]),
     // Tests compare the document with what services get.
     ("hub-api", &["hub-types", "hub-core", "hub-tls", "hub-outbound"]),
@@ -23,7 +24,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hub-outbound", &["hub-core", "hub-tls"]),
     ("hub-telemetry", &["hub-core", "hub-tls"]),
     // Their tests use a real store.
-    ("hub-node-workers", &["hub-core", "hub-storage", "hub-outbound"]),
+    ("hub-node-workers", &["hub-core", "hub-failpoint", "hub-storage", "hub-outbound"]),
     (
         "hub-node",
         &[

@@ -21,6 +21,22 @@ pub struct GroupView {
     /// The nodes that vote.
     #[serde(default)]
     pub voters: Vec<u64>,
+    /// If the node leads: the followers that get a snapshot, or do not catch up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub catching_up: Vec<CatchUpView>,
+}
+
+/// A follower that is behind.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct CatchUpView {
+    /// The follower.
+    pub node: u64,
+    /// The size of the snapshot that it is being sent; 0 if there is none.
+    pub snapshot_bytes: u64,
+    /// How much of that it has.
+    pub sent_bytes: u64,
+    /// Why it does not catch up.
+    pub error: Option<String>,
 }
 
 /// A node as the cluster knows it.

@@ -15,7 +15,7 @@ mod transaction;
 pub use answer::Answer;
 pub use call::{Call, push_query, segment};
 pub use client::Client;
-pub use cluster::{ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
+pub use cluster::{CatchUpView, ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
 pub use download::Download;
 pub use error::Error;
 pub use hub_types::consumer::{

@@ -107,6 +107,7 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
     if state.last_node == NodeId(0) {
         // A new cluster has no older nodes to wait for.
         state.formats = Formats::supported_by(version);
+        state.limits_history_by_default = state.formats >= Formats::V0_4;
     }
     state.members.insert(id, member);
     state.last_node = state.last_node.max(id);

@@ -1,6 +1,6 @@
 //! The state of the control group. Readers hold a clone: the maps are persistent, so a clone is cheap and consistent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +63,10 @@ pub struct State {
     /// When an operator finished the upgrade from 0.1, if the cluster began with that version.
     #[serde(default)]
     pub upgraded_at: Option<Timestamp>,
+    /// Whether history has a byte limit although no operator has set one. That is so only in a cluster that was founded with
+    /// [`Formats::V0_4`] or newer, and never restored.
+    #[serde(default)]
+    pub limits_history_by_default: bool,
     /// The clusters whose state this one was restored from, the oldest first: it answers for their transactions.
     pub origins: Arc<[u128]>,
     /// Set when a cluster is restored; an operator ends it.
@@ -94,6 +98,15 @@ impl State {
     #[must_use]
     pub fn max_age(&self, target: &ServiceName) -> Option<Duration> {
         self.services.get(target)?.max_age()
+    }
+
+    /// The messages whose records sagas, schedules and transactions may still ask for.
+    #[must_use]
+    pub fn referenced_messages(&self) -> HashSet<MessageId> {
+        let moves = self.sagas.open().values().map(|saga| saga.current.message);
+        let held =
+            self.transactions.all().values().flat_map(|transaction| transaction.messages.iter().copied());
+        moves.chain(self.firings.keys().copied()).chain(held).collect()
     }
 
     /// Whether the id was issued by this cluster, or by one whose state it was restored from.

@@ -1,4 +1,5 @@
-//! What a message carries for features above the stores. A store keeps it as one JSON text, and does not act on it.
+//! What a message carries for features above the stores. A store keeps it as one JSON text. Only the byte limit on
+//! history acts on it.
 
 use std::sync::Arc;
 
@@ -54,6 +55,12 @@ impl Extras {
     #[must_use]
     pub fn keeping_reply() -> Arc<Self> {
         Arc::new(Self { keep_reply: true, ..Self::default() })
+    }
+
+    /// Whether a saga or a schedule has sent this very message, and not the publication that it is a copy of.
+    #[must_use]
+    pub const fn is_from_saga_or_schedule(&self) -> bool {
+        self.publication_id.is_none() && (self.saga.is_some() || self.schedule.is_some())
     }
 
     /// Approximate length of their text.

@@ -32,6 +32,15 @@ pub enum BackupError {
     Failed(String),
 }
 
+/// Which messages of the built-in store a backup holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupScope {
+    /// All.
+    Full,
+    /// All but the finished ones that nothing needs.
+    WithoutHistory,
+}
+
 /// A backup in progress.
 #[async_trait]
 pub trait Backup: Send {
@@ -43,5 +52,5 @@ pub trait Backup: Send {
 #[async_trait]
 pub trait Backups: Send + Sync + 'static {
     /// Begins a backup that holds everything that was acknowledged before the call.
-    async fn begin(&self, deadline: Instant) -> Result<Box<dyn Backup>, BackupError>;
+    async fn begin(&self, scope: BackupScope, deadline: Instant) -> Result<Box<dyn Backup>, BackupError>;
 }

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use super::ProposeError;
 use crate::control::{Formats, RestoreHold};
 use crate::id::NodeId;
+use crate::time::Timestamp;
 
 /// One of the replicated groups of a node. `control` always exists; `messages` only where the nodes themselves keep the
 /// messages.
@@ -56,6 +57,43 @@ pub struct GroupStatus {
     pub voters: Vec<NodeId>,
     /// The nodes that only follow, in order.
     pub learners: Vec<NodeId>,
+    /// On the leader: the followers that get a snapshot, or that answer and do not catch up.
+    pub catching_up: Vec<CatchUp>,
+}
+
+/// A follower that is behind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CatchUp {
+    /// The follower.
+    pub node: NodeId,
+    /// The snapshot that it is being sent.
+    pub snapshot: Option<SnapshotProgress>,
+    /// Why it does not catch up.
+    pub error: Option<String>,
+}
+
+/// How far the transfer of a snapshot is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotProgress {
+    /// The bytes that the follower has.
+    pub sent_bytes: u64,
+    /// The size of the snapshot.
+    pub total_bytes: u64,
+}
+
+/// The built-in message store of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreStatus {
+    /// The size of the data in its database.
+    pub used_bytes: u64,
+    /// The size above which finished messages are deleted.
+    pub limit_bytes: Option<u64>,
+    /// It has every message that has finished since then; `None` if it has no finished message.
+    pub history_since: Option<Timestamp>,
+    /// How long its disk lasts at the recent growth; `None` if that does not fill it.
+    pub full_in: Option<Duration>,
+    /// How long it remembers an idempotency key.
+    pub key_retention: Duration,
 }
 
 /// A node's role in the group `control`.
@@ -124,6 +162,8 @@ pub struct ClusterStatus {
     pub formats: Formats,
     /// Set while the cluster, after a restore, calls no services.
     pub restore_hold: Option<RestoreHold>,
+    /// This node's built-in store, once it is measured.
+    pub store: Option<StoreStatus>,
 }
 
 impl ClusterStatus {
@@ -170,6 +210,8 @@ pub struct Check {
 }
 
 impl Check {
+    /// The name of the check with which a leader reports followers that do not catch up.
+    pub const REPLICATION: &'static str = "replication";
     /// The name of the check of the certificate that a node presents to other nodes.
     pub const RAFT_CERTIFICATE: &'static str = "raft_certificate";
     /// The name of the check of the certificate that a node presents to clients.

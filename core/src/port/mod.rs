@@ -21,13 +21,13 @@ mod transaction_projection;
 mod transactions;
 
 pub use audit_log::AuditLog;
-pub use backups::{Backup, BackupError, Backups};
+pub use backups::{Backup, BackupError, BackupScope, Backups};
 pub use breaker::{BreakerPeers, BreakerView, LiveBreaker, PeerWindow};
 pub use breaker_projection::{BreakerProjection, BreakerSnapshot, ProjectionError};
 pub use clock::{Clock, IdSource};
 pub use cluster::{
-    Check, CheckStatus, ClusterControl, ClusterError, ClusterStatus, Group, GroupStatus, NodeStatus,
-    QuorumCheck, Readiness, Role, Trouble,
+    CatchUp, Check, CheckStatus, ClusterControl, ClusterError, ClusterStatus, Group, GroupStatus, NodeStatus,
+    QuorumCheck, Readiness, Role, SnapshotProgress, StoreStatus, Trouble,
 };
 pub use consumer_queue::{AckOutcome, ConsumerQueue, StoreListener, Take};
 pub use consumers::{Consumers, MessageWatcher, Receive};
@@ -47,7 +47,8 @@ pub use message_store::{
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, is_cacheable};
 pub use state_machine::{
-    AppliedMark, Checkpoint, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError,
+    AppliedMark, Checkpoint, Entry, MemoryMachine, PendingSnapshot, SnapshotFile, SnapshotReader,
+    StateMachine, StateMachineError,
 };
 pub use stats::NodeStats;
 pub use tracer::{Span, SpanKind, Tracer, Value};

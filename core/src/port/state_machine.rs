@@ -1,8 +1,10 @@
 //! The replicated state machine, as the consensus layer drives it.
 
 use std::future::Future;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -44,6 +46,35 @@ pub struct SnapshotFile {
     pub crc32c: u32,
 }
 
+/// One consistent state, as the bytes of its [`SnapshotFile`]. They stay the same while entries are applied.
+pub trait SnapshotReader: Send + Sync {
+    /// How far the state was applied.
+    fn mark(&self) -> &AppliedMark;
+
+    /// Length in bytes.
+    fn size(&self) -> u64;
+
+    /// Fills `buffer` with the bytes from `offset` on. Blocks.
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    /// The disk space that later changes take because this reader exists.
+    fn pinned_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Reads `limit` bytes from `offset` on, or as many as there are. Blocks.
+    fn read_chunk(&self, offset: u64, limit: usize) -> io::Result<Bytes> {
+        let left = usize::try_from(self.size().saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut chunk = vec![0; left.min(limit)];
+        self.read_exact_at(&mut chunk, offset)?;
+        Ok(chunk.into())
+    }
+}
+
+/// A snapshot that is opened only when this is awaited. Entries may be applied meanwhile.
+pub type PendingSnapshot =
+    Pin<Box<dyn Future<Output = Result<Arc<dyn SnapshotReader>, StateMachineError>> + Send>>;
+
 /// The state machine cannot go on; the node must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum StateMachineError {
@@ -75,6 +106,11 @@ pub trait StateMachine: Send + 'static {
     /// How far the stored state had been applied at start.
     fn applied(&self) -> AppliedMark;
 
+    /// How many bytes of entries the next call of [`Self::apply`] should get at most. A larger entry comes alone.
+    fn max_batch_bytes(&mut self) -> impl Future<Output = usize> + Send {
+        std::future::ready(usize::MAX)
+    }
+
     /// Applies entries in order, and stores `mark` together with their effects, now or later. Returns one list of replies for
     /// each entry, with one reply for each command. A refusal is a reply; an error stops the node.
     fn apply(
@@ -92,14 +128,12 @@ pub trait StateMachine: Send + 'static {
         async { self.begin_checkpoint().await?.await }
     }
 
-    /// Writes a whole copy of the state into `dir`, for a node that is too far behind to catch up from the log. The future
-    /// borrows nothing: entries may be applied while the copy is written, and the copy's mark says what it holds.
-    fn export(
-        &mut self,
-        dir: &Path,
-    ) -> impl Future<Output = Result<SnapshotFile, StateMachineError>> + Send + 'static + use<Self>;
+    /// The whole state, for a node that is too far behind to catch up from the log. It holds all that is applied, unless
+    /// another snapshot is still open. It is never older than the last checkpoint.
+    fn snapshot(&self) -> PendingSnapshot;
 
-    /// Replaces the state with a copy, atomically even in a crash. The file is checked first, and may be moved away.
+    /// Replaces the state with a copy, atomically even in a crash. The file is checked first, and may be moved away. Whoever
+    /// has written it must have verified its checksum: a large one is not read again.
     fn install(&mut self, file: SnapshotFile) -> impl Future<Output = Result<(), StateMachineError>> + Send;
 
     /// Stores the applied state, so that others can open it. Called before the machine is dropped at an orderly end; otherwise

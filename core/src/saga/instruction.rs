@@ -115,6 +115,7 @@ impl Saga {
 
     /// Whether the stored message is the only one with its id that can ever arrive. After the retention, a new leader may have
     /// stored it a second time. And a deposed leader may do so later, which is harmless only once the message has expired.
+    /// The byte limit on history changes nothing here: it leaves a tombstone until the retention is over.
     fn is_only_copy(&self, now: Timestamp, retention: Duration) -> bool {
         let kept_until = self.current.message.time().plus(retention);
         self.expires_at().is_some_and(|end| end.max(now) < kept_until)

@@ -16,5 +16,6 @@ pub mod parse;
 pub mod raw_json;
 pub mod resend;
 pub mod shell;
+pub mod size;
 pub mod time;
 pub mod topic;

@@ -1,20 +1,21 @@
-//! Takes backups of a running node: copies its states as for a new follower, and sends them at a bounded rate.
+//! Takes backups of a running node: copies its states, and sends them at a bounded rate.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use hub_core::control::State;
-use hub_core::port::{Backup, BackupError, Backups, Clock, StateMachineError, StoreError};
+use hub_core::history::MIN_HISTORY;
+use hub_core::port::{
+    Backup, BackupError, BackupScope, Backups, Clock, Replicator as _, SnapshotReader, StoreError,
+};
 use hub_core::reloadable::Reloadable;
-use hub_raft::{ControlGroup, ExportedSnapshot};
+use hub_raft::ControlGroup;
 use hub_storage::postgres;
-use hub_storage::sqlite::DiskLimit;
+use hub_storage::sqlite::{DiskLimit, NeededHistory, Reader};
 use secrecy::SecretString;
-use tokio::fs::File;
-use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -22,6 +23,8 @@ use uuid::Uuid;
 
 use super::format::{DatabasePosition, Encoder, GroupName, Header, MAX_FRAME_LEN, Part};
 use crate::groups::MessageGroup;
+use crate::history::folder_size;
+use crate::telemetry::disk_space;
 
 /// Bytes per second. A disk can sustain this while the hub works.
 const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
@@ -31,13 +34,16 @@ const CHANNEL_CAPACITY: usize = 4;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// A backup ends if its reader takes no chunk for this long. Until then, it blocks other backups, and its copy fills the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a growing copy looks at the disk, and about what it writes in that time.
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MIN_SPARE_BYTES: u64 = 32 << 20;
 
 /// The sources of a backup.
 pub struct BackupPorts {
     /// The control group.
     pub control: ControlGroup,
     /// The messages, if the nodes store them.
-    pub messages: Option<MessageGroup>,
+    pub messages: Option<(MessageGroup, Reader)>,
     /// Otherwise, the URL of their database.
     pub database: Option<SecretString>,
     /// The control state.
@@ -54,9 +60,23 @@ pub struct BackupPorts {
     pub clock: Arc<dyn Clock>,
 }
 
+impl BackupPorts {
+    /// The disk space that a copy can take before this node refuses messages.
+    fn spare_bytes(&self, group: &MessageGroup) -> Result<u64, BackupError> {
+        let (free, size) = disk_space(&self.folder).map_err(failed)?;
+        Ok(free
+            .saturating_add(group.reclaimable_log_bytes())
+            .saturating_sub(self.limit.get().required_free(size)))
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> BackupError {
+    BackupError::Failed(error.to_string())
+}
+
 /// Takes backups, one at a time.
 pub struct BackupSource {
-    ports: BackupPorts,
+    ports: Arc<BackupPorts>,
     slot: Arc<Semaphore>,
 }
 
@@ -64,21 +84,41 @@ impl BackupSource {
     /// A new source.
     #[must_use]
     pub fn new(ports: BackupPorts) -> Self {
-        Self { ports, slot: Arc::new(Semaphore::new(1)) }
+        Self { ports: Arc::new(ports), slot: Arc::new(Semaphore::new(1)) }
     }
 
-    /// The copy of the messages may become as large as their database.
-    fn check_disk_space(&self) -> Result<(), BackupError> {
-        if self.ports.messages.is_none() {
-            return Ok(());
-        }
-        let failed = |error: std::io::Error| BackupError::Failed(error.to_string());
+    /// A full copy of the messages may become as large as their database. The size of another is not known before.
+    fn check_disk_space(&self, scope: BackupScope) -> Result<(), BackupError> {
+        let (Some((group, _)), BackupScope::Full) = (&self.ports.messages, scope) else { return Ok(()) };
+
         let needed = folder_size(&self.ports.folder.join("messages").join("db")).map_err(failed)?;
-        let found = rustix::fs::statvfs(&self.ports.folder).map_err(|error| failed(error.into()))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        let free =
-            bytes(found.f_bavail).saturating_sub(self.ports.limit.get().required_free(bytes(found.f_blocks)));
+        let free = self.ports.spare_bytes(group)?;
         if needed > free { Err(BackupError::NoSpace { needed, free }) } else { Ok(()) }
+    }
+
+    /// Begins to copy the messages, if the nodes store them. The copy ends before it takes the space of new messages.
+    async fn copy_messages(
+        &self,
+        only: Option<NeededHistory>,
+        deadline: Instant,
+    ) -> Result<Option<SnapshotTask>, BackupError> {
+        let Some((group, reader)) = self.ports.messages.clone() else { return Ok(None) };
+        group.read_barrier(deadline).await?;
+
+        let ports = Arc::clone(&self.ports);
+        Ok(Some(spawn_owned(async move {
+            let dir = ports.folder.join("messages").join("copies");
+            let mut copy = Box::pin(reader.copy(&dir, only));
+            loop {
+                match tokio::time::timeout(SPACE_POLL_INTERVAL, &mut copy).await {
+                    Ok(copied) => return Ok(copied.map_err(StoreError::from)?),
+                    Err(_) if ports.spare_bytes(&group)? < MIN_SPARE_BYTES => {
+                        return Err(failed("the node's disk has no room for a copy of the messages"));
+                    }
+                    Err(_) => {}
+                }
+            }
+        })))
     }
 
     async fn position(&self, deadline: Instant) -> Result<Option<DatabasePosition>, BackupError> {
@@ -103,16 +143,20 @@ impl Backups for BackupSource {
     /// counts as settled, and it is archived before it is forgotten. In the other order, a transaction could be committed in the
     /// backup while its messages are missing. One case remains: a transaction that is decided between the two copies is undecided
     /// in the backup, and waits for an operator like every other open one.
-    async fn begin(&self, deadline: Instant) -> Result<Box<dyn Backup>, BackupError> {
+    async fn begin(&self, scope: BackupScope, deadline: Instant) -> Result<Box<dyn Backup>, BackupError> {
         let permit = Arc::clone(&self.slot).try_acquire_owned().map_err(|_| BackupError::Busy)?;
-        self.check_disk_space()?;
+        self.check_disk_space(scope)?;
         let now = self.ports.clock.moment();
-        let control = self.ports.control.export_snapshot(deadline).await?.finish().await;
-        let control = control.map_err(|error| BackupError::Failed(error.to_string()))?;
-        let messages = match &self.ports.messages {
-            Some(group) => Some(spawn_owned(group.export_snapshot(deadline).await?.finish())),
-            None => None,
-        };
+
+        // Whatever the control state refers to after this moment finishes after it, too.
+        self.ports.control.read_barrier(deadline).await?;
+        let only = (scope == BackupScope::WithoutHistory).then(|| NeededHistory {
+            since: self.ports.clock.now().minus(MIN_HISTORY),
+            referenced: self.ports.state.borrow().referenced_messages(),
+        });
+
+        let control = self.ports.control.snapshot().await?.await.map_err(failed)?;
+        let messages = self.copy_messages(only, deadline).await?;
         // Later than the control state, for the same reason.
         let database = self.position(deadline).await?;
         let names = [Some(GroupName::Control), messages.as_ref().map(|_| GroupName::Messages)];
@@ -155,7 +199,7 @@ enum SendError {
     Failed(String),
 }
 
-type SnapshotTask = JoinSet<Result<ExportedSnapshot, Arc<StateMachineError>>>;
+type SnapshotTask = JoinSet<Result<Arc<dyn SnapshotReader>, BackupError>>;
 
 /// A task that ends with its handle.
 fn spawn_owned<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinSet<T> {
@@ -166,7 +210,7 @@ fn spawn_owned<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static
 
 async fn send(
     header: Header,
-    control: ExportedSnapshot,
+    control: Arc<dyn SnapshotReader>,
     messages: Option<SnapshotTask>,
     mut sink: ThrottledSink,
 ) {
@@ -176,7 +220,12 @@ async fn send(
         sink.send_part(&mut encoder, GroupName::Control, &control).await?;
         if let Some(written) = messages {
             let copy = sink.wait_for_snapshot(&mut encoder, written).await?;
-            sink.send_part(&mut encoder, GroupName::Messages, &copy).await?;
+            let sent = sink.send_part(&mut encoder, GroupName::Messages, &copy).await;
+            // Deleting gigabytes takes seconds.
+            tokio::task::spawn_blocking(|| drop(copy))
+                .await
+                .map_err(|error| SendError::Failed(error.to_string()))?;
+            sent?;
         }
         Ok(())
     };
@@ -230,7 +279,7 @@ impl ThrottledSink {
         &mut self,
         encoder: &mut Encoder,
         mut written: SnapshotTask,
-    ) -> Result<ExportedSnapshot, SendError> {
+    ) -> Result<Arc<dyn SnapshotReader>, SendError> {
         loop {
             match tokio::time::timeout(KEEPALIVE_INTERVAL, written.join_next()).await {
                 Ok(Some(Ok(Ok(copy)))) => return Ok(copy),
@@ -246,43 +295,22 @@ impl ThrottledSink {
         &mut self,
         encoder: &mut Encoder,
         name: GroupName,
-        copy: &ExportedSnapshot,
+        copy: &Arc<dyn SnapshotReader>,
     ) -> Result<(), SendError> {
-        let found = copy.file();
-        let failed =
-            |error: std::io::Error| SendError::Failed(format!("reading the copy of {name:?}: {error}"));
-        let part =
-            Part { name, bytes: found.bytes, index: found.mark.index, mark: found.mark.opaque.clone() };
+        let mark = copy.mark();
+        let part = Part { name, bytes: copy.size(), index: mark.index, mark: mark.opaque.clone() };
         self.send(encoder.part(&part)).await?;
-        let mut file = File::open(&found.path).await.map_err(failed)?;
-        let mut buffer = vec![0; MAX_FRAME_LEN];
-        let mut sum = 0;
-        let mut left = found.bytes;
-        while left > 0 {
-            let count = file.read(&mut buffer).await.map_err(failed)?;
-            let bytes = buffer.get(..count).unwrap_or_default();
-            left = match left.checked_sub(count as u64) {
-                Some(left) if count > 0 => left,
-                _ => {
-                    return Err(SendError::Failed(format!(
-                        "the copy of {name:?} has the wrong length on disk"
-                    )));
-                }
-            };
-            sum = crc32c::crc32c_append(sum, bytes);
-            self.send(encoder.data(bytes)).await?;
-        }
-        if sum == found.crc32c {
-            return Ok(());
-        }
-        Err(SendError::Failed(format!("the copy of {name:?} was damaged on disk")))
-    }
-}
 
-/// Total size of a folder's files.
-fn folder_size(folder: &Path) -> std::io::Result<u64> {
-    let sizes = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.metadata()?.len()));
-    sizes.sum()
+        for offset in (0..part.bytes).step_by(MAX_FRAME_LEN) {
+            let copy = Arc::clone(copy);
+            let read = tokio::task::spawn_blocking(move || copy.read_chunk(offset, MAX_FRAME_LEN)).await;
+            let chunk = read.map_err(std::io::Error::from).flatten();
+            let chunk =
+                chunk.map_err(|error| SendError::Failed(format!("reading the copy of {name:?}: {error}")))?;
+            self.send(encoder.data(&chunk)).await?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -112,6 +112,7 @@ async fn bootstrap_as(
         cluster_key: None,
         other_cluster_key: None,
         max_waiting: crate::config::ByteSize(1),
+        log_bytes: None,
         finish_upgrades: false,
     };
     let request = join_request(me);

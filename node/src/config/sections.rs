@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hub_core::breaker;
+use hub_core::history::HistoryLimit;
 use hub_core::port::{BacklogLimits, DeadLetterLimits};
 use hub_outbound::Proxies;
 use hub_storage::rabbitmq::Prefix;
@@ -112,6 +113,9 @@ settings! {
         other_cluster_key: Option<Secret> = "" as "OTHER_CLUSTER_KEY",
         /// Limit on bytes of writes that wait for their commit in one node. Others get 503.
         max_waiting: ByteSize = reload "128MiB",
+        /// Size of the log of messages that is kept for nodes that are away; at least 16MiB. A node reads it at each start.
+        /// Empty: a tenth of the disk, at most 1GiB.
+        log_bytes: Option<ByteSize> = "",
         /// Finish an upgrade as soon as every node runs the new version. Otherwise run `message-hub cluster upgrade
         /// --finish`; until then each node can go back to the version before.
         finish_upgrades: bool = reload "false",
@@ -170,6 +174,11 @@ settings! {
         max_age: Duration = reload "7d",
         /// How long ended messages are kept, except dead letters.
         retention: Duration = reload "7d",
+        /// Built-in store: while its data is larger than this, the oldest ended messages go early. `auto`: two fifths of the
+        /// smallest disk. 0: no limit. Empty: `auto` in a new cluster, no limit in one that was upgraded from 0.3 or restored.
+        retention_bytes: Option<HistoryLimit> = reload "",
+        /// Built-in store: how long the idempotency key of a message is remembered; 5m to 24h.
+        key_retention: Duration = reload "24h",
         /// How long dead letters are kept, unless they are replayed or discarded; at least 1h. 0: forever.
         dead_letter_retention: Duration = reload "30d",
         /// Limit on content and metadata of all dead letters; at least 16MiB. The largest service loses its oldest. 0: no limit.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hub_api::auth::KeySet;
 use hub_core::error::{chain, code};
+use hub_core::history::{DEFAULT_KEY_RETENTION, HistoryLimit};
 use hub_core::parse::{self, MIN_KEY_BYTES};
 use hub_outbound::Proxies;
 use hub_storage::postgres::DatabaseUrl;
@@ -182,6 +183,35 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     validator.require(timeout.subsec_nanos() == 0, "transactions.timeout", "must be whole seconds");
     validator.count("transactions.max_open", config.transactions.max_open, 1, 100_000);
     validator.count("raft.max_waiting", config.raft.max_waiting.0, 8 << 20, 1 << 40);
+    check_built_in_store(config, validator);
+}
+
+fn check_built_in_store(config: &Config, validator: &mut Validator<'_>) {
+    const MIN_BYTES: u64 = 16 << 20;
+
+    let limit = config.messages.retention_bytes;
+    let keys = config.messages.key_retention;
+    validator.require(
+        !matches!(limit, Some(HistoryLimit::Bytes(..MIN_BYTES))),
+        "messages.retention_bytes",
+        "must be auto, 0, or at least 16MiB",
+    );
+    validator.duration("messages.key_retention", keys, Duration::from_secs(300), DEFAULT_KEY_RETENTION);
+    validator.require(
+        config.raft.log_bytes.is_none_or(|size| size.0 >= MIN_BYTES),
+        "raft.log_bytes",
+        "must be at least 16MiB",
+    );
+
+    // No refusal: the same file serves a node before and after `store copy`.
+    for (path, is_set) in [
+        ("messages.retention_bytes", limit.is_some()),
+        ("messages.key_retention", keys != DEFAULT_KEY_RETENTION),
+    ] {
+        if is_set && config.postgres.url.is_some() {
+            validator.warn(path, "has no effect with PostgreSQL".to_owned());
+        }
+    }
 }
 
 fn check_keys(config: &Config, validator: &mut Validator<'_>) {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hub_core::history::HistoryLimit;
 use hub_core::parse;
 use hub_storage::rabbitmq::Prefix;
 use hub_tls::Mode;
@@ -231,6 +232,19 @@ impl Setting for ByteSize {
     const FORM: ValueKind = ValueKind::Text;
     fn parse(raw: &Raw) -> Result<Self, String> {
         parse::size(&raw.single("a number of bytes")?).map(Self)
+    }
+}
+
+impl Setting for HistoryLimit {
+    const FORM: ValueKind = ValueKind::Text;
+    fn parse(raw: &Raw) -> Result<Self, String> {
+        if raw.text().eq_ignore_ascii_case("auto") {
+            return Ok(Self::Auto);
+        }
+        match ByteSize::parse(raw).map_err(|problem| format!("{problem}; or write auto"))? {
+            ByteSize(0) => Ok(Self::Unlimited),
+            ByteSize(bytes) => Ok(Self::Bytes(bytes)),
+        }
     }
 }
 

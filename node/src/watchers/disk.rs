@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hub_core::membership::headroom::{DiskHeadroom, quorum_has_headroom};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
-use hub_raft::{HeadroomTracker, Transport};
+use hub_raft::{DiskSpace, HeadroomTracker, Transport};
 use hub_storage::sqlite::Store;
 use tracing::{error, info, warn};
 
@@ -20,9 +20,6 @@ use crate::telemetry::disk_space;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Below this free space, a node without messages writes nothing any more, because a full disk would stop it.
 const RESERVE_BYTES: u64 = 32 << 20;
-
-/// Below this free space, the logs are not shortened for space: even that writes a record.
-const MIN_FREE_FOR_PURGE: u64 = 1 << 20;
 
 const TASK: TaskKind =
     TaskKind { name: "disk", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
@@ -75,7 +72,7 @@ fn watch(
         let (free, size) = disk_space(&folder).unwrap_or((u64::MAX, 0));
         let min_free = limit.get().required_free(size);
         headrooms.set(assess(free, min_free));
-        headrooms.set_shortfall(shortfall(free, min_free));
+        headrooms.set_space(DiskSpace { free, reserve: min_free });
     });
     context.tasks.spawn_restarting(TASK, move |_| {
         let measure = Arc::clone(&measure);
@@ -86,11 +83,6 @@ fn watch(
             }
         }
     });
-}
-
-/// The bytes that the logs should give up, so that `min_free` are free.
-const fn shortfall(free: u64, min_free: u64) -> u64 {
-    if free < MIN_FREE_FOR_PURGE { 0 } else { min_free.saturating_sub(free) }
 }
 
 /// `min_free`: how many bytes should stay free.
@@ -140,14 +132,6 @@ mod tests {
         ] {
             assert_eq!(log_headroom(free * MIB, min_free * MIB), expected, "{free} of {min_free} MiB");
         }
-    }
-
-    #[test]
-    fn the_logs_give_up_what_the_reserve_lacks() {
-        const MIB: u64 = 1 << 20;
-        assert_eq!(shortfall(300 * MIB, 256 * MIB), 0);
-        assert_eq!(shortfall(254 * MIB, 256 * MIB), 2 * MIB);
-        assert_eq!(shortfall(4_096, 256 * MIB), 0, "a write to a full disk would stop the node");
     }
 
     #[tokio::test]

@@ -73,7 +73,8 @@ pub(crate) fn watch(context: &NodeContext, groups: &Groups) {
 
 #[cfg(test)]
 mod tests {
-    use hub_core::control::Machine;
+    use hub_core::control::{Machine, RestoreParams};
+    use hub_core::history::HistoryLimit;
     use hub_core::id::{NodeId, RequestId};
     use hub_core::port::{Entry, MemoryMachine as _};
     use hub_core::time::Timestamp;
@@ -128,6 +129,33 @@ mod tests {
     #[test]
     fn a_cluster_that_this_version_founds_has_nothing_to_finish() {
         assert_eq!(Cluster::default().admit(1, env!("CARGO_PKG_VERSION")), (false, Formats::NEWEST));
+    }
+
+    #[test]
+    fn only_a_new_cluster_limits_its_history_by_default() {
+        let limit = |setting, machine: &Machine| {
+            let reopened = Machine::decode(machine.encode().into()).unwrap();
+            HistoryLimit::effective(setting, reopened.state())
+        };
+
+        let mut new = Cluster::default();
+        new.admit(1, "0.4.0");
+        assert_eq!(limit(None, &new.machine), HistoryLimit::Auto);
+        let (restored, _) =
+            new.machine.restored(&RestoreParams { cluster: 1, incarnation: 1, backup_at: Timestamp::EPOCH });
+        assert_eq!(limit(None, &restored), HistoryLimit::Unlimited);
+
+        let mut old = Cluster::default();
+        old.admit(1, "0.3.0");
+        old.admit(1, "0.4.0");
+        assert_eq!(
+            limit(Some(HistoryLimit::Auto), &old.machine),
+            HistoryLimit::Unlimited,
+            "it can still go back"
+        );
+        old.apply(Command::FinishUpgrade(Formats::V0_4));
+        assert_eq!(limit(None, &old.machine), HistoryLimit::Unlimited);
+        assert_eq!(limit(Some(HistoryLimit::Auto), &old.machine), HistoryLimit::Auto);
     }
 
     #[test]

@@ -1,26 +1,38 @@
 //! The embedded message store: SQLite on each node under the group `messages`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hub_core::control::State;
 use hub_core::error::code;
-use hub_core::port::Group;
+use hub_core::id::NodeId;
+use hub_core::port::{Clock as _, Group};
+use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::disk_check;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::delivery::Handle;
-use hub_raft::{RepairRpc, Transport};
+use hub_raft::{ControlGroup, RepairRpc, Transport};
 use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
 
 use super::groups;
-use crate::context::NodeContext;
+use crate::context::{NodeContext, metrics_error};
 use crate::data_folder::DataFolder;
 use crate::error::CodedError;
 use crate::groups::{MessageGroup, MessagePlane};
+use crate::history;
+use crate::telemetry::disk_space;
 use crate::watchers::disk;
 
-/// Entries between two checkpoints of the messages, and entries kept in the log for followers that were away.
+/// Entries between two checkpoints of the messages.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
+/// The log's default size is this part of the disk, up to a size that a start reads within seconds.
+const LOG_DISK_DIVISOR: u64 = 10;
+const MAX_LOG_BYTES: u64 = 1 << 30;
+/// The log's index is in memory. So small entries count as this large.
+const MIN_ENTRY_BYTES: u64 = 1_400;
+/// Time limit for handing over the leadership, and the backoff before this node looks whether it leads again.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum concurrent connections for reading messages.
 const READ_CONNECTIONS: u32 = 4;
 
@@ -31,6 +43,10 @@ const TASK: TaskKind = TaskKind {
     on_cancel: OnCancel::Finish,
 };
 
+const fn watcher(name: &'static str) -> TaskKind {
+    TaskKind { name, on_cancel: OnCancel::Drop, ..TASK }
+}
+
 /// Opens the database and its group, and starts their tasks.
 ///
 /// # Errors
@@ -39,6 +55,7 @@ pub(crate) async fn open(
     context: &NodeContext,
     folder: &DataFolder,
     transport: &Transport,
+    control: &ControlGroup,
     state: watch::Receiver<State>,
     delivery: &Handle,
 ) -> Result<MessagePlane, CodedError> {
@@ -49,21 +66,25 @@ pub(crate) async fn open(
     let reader = machine.reader();
     let mut options = groups::options(context, folder, Group::Messages);
     options.checkpoint_every = CHECKPOINT_ENTRIES;
-    options.keep_entries = CHECKPOINT_ENTRIES;
+    options.log.max_bytes = log_bytes(context, folder);
+    options.keep_entries = options.log.max_bytes / MIN_ENTRY_BYTES;
     let group =
         MessageGroup::open(options, machine, transport, Some(feed.clone()), &context.registry).await?;
     groups::watch_failure(context, Group::Messages, &group);
     // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
     context.clock.advance_to(reader.clock().await);
     stop_if_damaged(context, reader.clone());
+    step_down_while_rebuilding(context, transport.node(), &reader, &group);
+
     let database = reader.clone();
+    let formats = state.clone();
     let log = group.clone();
     let ports = StorePorts {
         purgeable_log_bytes: Arc::new(move || log.reclaimable_log_bytes()),
-        formats: Arc::new(move || state.borrow().formats),
+        formats: Arc::new(move || formats.borrow().formats),
         replicas: Arc::new(RepairRpc::new(transport)),
         replicator: Arc::new(group.clone()),
-        reader,
+        reader: reader.clone(),
         feed,
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
@@ -73,12 +94,31 @@ pub(crate) async fn open(
         service.run(tokens.soft).await;
         Ok(())
     });
+
+    let store_status = Reloadable::from(None);
+    let history_check = Reloadable::from(None);
+    let monitor = history::Monitor {
+        context: context.clone(),
+        folder: folder.path().join("messages"),
+        store: store.clone(),
+        group: group.clone(),
+        transport: transport.clone(),
+        state,
+        metrics: history::Metrics::register(&context.registry).map_err(metrics_error)?,
+        status: store_status.clone(),
+        check: history_check.clone(),
+    };
+    limit_history(context, control, monitor);
+
     let store = Arc::new(store);
     transport.set_repair_handler(Arc::clone(&store) as _);
     disk::watch_messages(context, transport, folder, &group, &store);
     let headroom = transport.headroom().own();
     let checks = Arc::new(move || {
-        std::iter::once(disk_check(*headroom.borrow())).chain(database.damage_check()).collect()
+        std::iter::once(disk_check(*headroom.borrow()))
+            .chain(database.damage_check())
+            .chain(history_check.get().as_ref().clone())
+            .collect()
     });
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
@@ -87,15 +127,64 @@ pub(crate) async fn open(
         consumers: Arc::clone(&store) as _,
         store,
         group: Some(group),
+        reader: Some(reader),
+        store_status,
         projections: None,
         checks,
     })
 }
 
+fn log_bytes(context: &NodeContext, folder: &DataFolder) -> u64 {
+    match context.config.raft.log_bytes {
+        Some(size) => size.0,
+        None => disk_space(folder.path())
+            .map_or(MAX_LOG_BYTES, |(_, size)| MAX_LOG_BYTES.min(size / LOG_DISK_DIVISOR)),
+    }
+}
+
+/// Starts the monitor, and the trimmer that acts on its limit.
+fn limit_history(context: &NodeContext, control: &ControlGroup, monitor: history::Monitor) {
+    let trimmer = history::Trimmer {
+        store: monitor.store.clone(),
+        control: Arc::new(control.clone()),
+        state: monitor.state.clone(),
+        settings: context.settings.clone(),
+        status: monitor.status.clone(),
+        clock: context.dyn_clock(),
+        trimmed: monitor.metrics.trimmed.clone(),
+    };
+    context.tasks.spawn_worker(watcher("store_monitor"), monitor);
+    context.tasks.spawn_worker(watcher("history_trimmer"), trimmer);
+}
+
+/// Lets another node lead while this one rebuilds an index, and so applies nothing.
+fn step_down_while_rebuilding(
+    context: &NodeContext,
+    me: NodeId,
+    reader: &sqlite::Reader,
+    group: &MessageGroup,
+) {
+    let mut is_rebuilding = reader.is_rebuilding();
+    let group = group.clone();
+    let clock = Arc::clone(&context.clock);
+    context.tasks.spawn_once(watcher("index_rebuild"), |_| async move {
+        while is_rebuilding.wait_for(|is_rebuilding| *is_rebuilding).await.is_ok() {
+            let status = group.status();
+            if status.leadership.leader == Some(me)
+                && status.voters.len() > 1
+                && let Err(error) = group.transfer(None, clock.instant() + TRANSFER_TIMEOUT).await
+            {
+                tracing::warn!(%error, "no other node leads while this one rebuilds an index");
+            }
+            tokio::time::sleep(TRANSFER_TIMEOUT).await;
+        }
+        Ok(())
+    });
+}
+
 /// Stops the node as soon as its database turns out to be damaged. An idle node would otherwise stay ready until its next write.
 fn stop_if_damaged(context: &NodeContext, reader: sqlite::Reader) {
-    let kind = TaskKind { name: "message_database", on_cancel: OnCancel::Drop, ..TASK };
-    context.tasks.spawn_once(kind, |_| async move {
+    context.tasks.spawn_once(watcher("message_database"), |_| async move {
         Err(CodedError::new(code::DAMAGED, reader.wait_for_damage().await).into())
     });
 }

@@ -62,7 +62,7 @@ pub(super) async fn open(
             disk::watch_log(context, transport, folder);
             postgres::open(context, database, transport, state.clone(), &delivery).await?
         }
-        None => embedded::open(context, folder, transport, state.clone(), &delivery).await?,
+        None => embedded::open(context, folder, transport, &control, state.clone(), &delivery).await?,
     };
     if let Some(group) = messages.group.clone() {
         cleanup.push(group.shutdown());
@@ -142,6 +142,7 @@ impl<M: StateMachine> GroupAdmin for GroupControl<M> {
             snapshot_index: status.snapshot_index,
             voters: status.voters,
             learners: status.learners,
+            catching_up: self.0.catching_up(),
         }
     }
 

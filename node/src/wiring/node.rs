@@ -368,6 +368,7 @@ fn control_port(
         clock: Arc::clone(&context.clock),
         ids: Arc::clone(&context.ids),
         store: cache.checks(groups.checks(context)),
+        store_status: groups.messages.store_status.clone(),
         claimed: fenced,
     }));
     // The port holds the groups, and these hold the transport: a strong reference would keep all of them alive.
@@ -514,7 +515,7 @@ fn backup_source(
 ) -> Arc<dyn Backups> {
     Arc::new(BackupSource::new(BackupPorts {
         control: groups.control.clone(),
-        messages: groups.messages.group.clone(),
+        messages: groups.messages.group.clone().zip(groups.messages.reader.clone()),
         database: context.config.postgres.url.as_ref().map(url_of),
         state: groups.state.clone(),
         folder: folder.to_owned(),

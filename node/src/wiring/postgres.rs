@@ -82,6 +82,8 @@ pub(crate) async fn open(
         store,
         queue,
         group: None,
+        reader: None,
+        store_status: None.into(),
         projections: Some(projections),
         checks: Arc::new(checks),
     })

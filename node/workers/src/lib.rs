@@ -3,7 +3,6 @@
 pub mod clock;
 pub mod control_port;
 pub mod drainable_queue;
-mod failpoint;
 pub mod ids;
 pub mod lifecycle;
 pub mod targets;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{Clock, Leadership, Stamper, StateMachine};
+use hub_core::port::{CatchUp, Clock, Leadership, PendingSnapshot, ReadError, Stamper, StateMachine};
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -28,6 +28,7 @@ use crate::log_store::{LogHandle, LogStore, OpenError};
 use crate::metrics::{GroupMetrics, LiveMetrics};
 use crate::network::{Network, Transport};
 use crate::proto as pb;
+use crate::snapshot::{Followers, SnapshotReceiver};
 use crate::spawn::Tasks;
 use crate::state_machine::{Adapter, AdapterParts, AppliedReceiver, Encoded};
 use crate::type_config::{LeaderId, LogId, NodeAddr, StoredMembership};
@@ -54,8 +55,8 @@ pub(crate) struct Core<M: StateMachine> {
     pub(super) log: LogHandle,
     /// The last entry that must be purged even if followers lack it.
     pub(super) force_purge_index: watch::Sender<u64>,
-    /// Set if the next copy of the state is not for a follower.
-    pub(super) export_requested: Arc<AtomicBool>,
+    pub(super) followers: Followers,
+    pub(super) snapshots: SnapshotReceiver,
     pub(super) log_closed: Mutex<Option<oneshot::Receiver<()>>>,
     pub(super) vote_hold: Arc<VoteHold>,
 }
@@ -100,7 +101,6 @@ impl<M: StateMachine> Group<M> {
         let parts = AdapterParts::new(Arc::clone(&metrics), options.snapshot_dir.clone(), log.fault());
         let running = Arc::clone(&parts.running);
         let members = Arc::clone(&parts.members);
-        let export_requested = Arc::clone(&parts.export_requested);
         let adapter = Adapter::open(Box::new(Encoded(machine)), parts).await;
         let (adapter, applied) =
             adapter.map_err(|source| OpenError::Io { path: options.snapshot_dir.clone(), source })?;
@@ -108,9 +108,15 @@ impl<M: StateMachine> Group<M> {
         let log_handle = log.handle();
         let fault = log.fault();
         let force_purge_index = watch::Sender::new(0);
-        let raft =
-            build_consensus(&options, transport, &metrics, force_purge_index.subscribe(), log, adapter)
-                .await?;
+        let followers = Followers::default();
+        let network = Network {
+            transport: Arc::clone(&transport.inner),
+            group: Arc::clone(&name),
+            metrics: Arc::clone(&metrics),
+            followers: followers.clone(),
+            force_purge_index: force_purge_index.subscribe(),
+        };
+        let raft = build_consensus(&options, network, log, adapter).await?;
         let vote_hold = Arc::new(VoteHold::open(&options.log_dir, last)?);
         for (node, address) in other_members(&members, transport.node()) {
             transport.inner.hint_address(node, &address);
@@ -146,9 +152,14 @@ impl<M: StateMachine> Group<M> {
             fault,
             failure: watch::Sender::new(None),
             stopping: AtomicBool::new(false),
+            snapshots: SnapshotReceiver::new(
+                options.snapshot_dir.clone(),
+                transport.headroom().clone(),
+                log_handle.clone(),
+            ),
             log: log_handle,
             force_purge_index,
-            export_requested,
+            followers,
             log_closed: Mutex::new(Some(log_closed)),
             vote_hold,
             metrics,
@@ -189,6 +200,20 @@ impl<M: StateMachine> Group<M> {
         self.core.status()
     }
 
+    /// On the leader: the followers that get a snapshot, or that answer and do not catch up.
+    #[must_use]
+    pub fn catching_up(&self) -> Vec<CatchUp> {
+        self.core.followers.catching_up(self.core.clock.instant())
+    }
+
+    /// The [snapshot](StateMachine::snapshot) of this node's state machine.
+    ///
+    /// # Errors
+    /// The group has ended.
+    pub async fn snapshot(&self) -> Result<PendingSnapshot, ReadError> {
+        self.core.raft.snapshot().await.map_err(|_| ReadError::Stopped)
+    }
+
     /// Waits until the group fails, and returns the reason. The process must then stop.
     pub async fn failed(&self) -> GroupFailure {
         let mut failure = self.core.failure.subscribe();
@@ -218,21 +243,13 @@ impl<M: StateMachine> Group<M> {
 /// Builds the consensus layer without running it. This also applies the entries that are known to be committed.
 async fn build_consensus(
     options: &GroupOptions,
-    transport: &Transport,
-    metrics: &Arc<GroupMetrics>,
-    force_purge_index: watch::Receiver<u64>,
+    network: Network,
     log: LogStore,
     adapter: Adapter,
 ) -> Result<Consensus, OpenError> {
     let fault = log.fault();
     let config = options.openraft_config().map_err(|error| OpenError::start(&options.name, error))?;
-    let network = Network {
-        transport: Arc::clone(&transport.inner),
-        group: Arc::clone(&options.name),
-        metrics: Arc::clone(metrics),
-        force_purge_index,
-    };
-    let raft = Consensus::build(transport.node().0, config, network, log, adapter).await;
+    let raft = Consensus::build(network.transport.node.0, config, network, log, adapter).await;
     raft.map_err(|error| OpenError::Start {
         group: options.name.to_string(),
         reason: error.to_string(),

@@ -9,22 +9,20 @@ use futures::{FutureExt, StreamExt};
 use hub_core::codec::{Command, Decoded, Envelope};
 use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
-use hub_core::port::{ProposeError, SnapshotFile, StateMachine, Submitted};
+use hub_core::port::{ProposeError, StateMachine, Submitted};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
-use openraft::storage::Snapshot;
 use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::core::Core;
 use super::proposal::{Proposal, ProposalOutcome, QueueItem, Waiter, WriteState};
 use crate::network::{GroupEndpoint, HeadroomTracker, SnapshotParts};
-use crate::proto::{self as pb, Malformed};
-use crate::state_machine::{IncomingSnapshot, SnapshotSource, mark_from_meta};
-use crate::type_config::{C, SnapshotMeta};
+use crate::proto as pb;
+use crate::type_config::C;
 
 /// Upper limit on the time spent on a forwarded proposal or read, regardless of the caller's timeout.
 const MAX_FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,36 +100,6 @@ impl<M: StateMachine> Core<M> {
                 contact.record(clock.instant());
             }
         }
-    }
-
-    /// Receives a snapshot and passes it to openraft.
-    async fn receive_snapshot(
-        &self,
-        header: pb::SnapshotHeader,
-        mut parts: SnapshotParts,
-    ) -> Result<pb::SnapshotReply, Status> {
-        let malformed = |error: Malformed| Status::from(error);
-        let vote = pb::vote_from_proto(header.vote.as_ref()).map_err(malformed)?;
-        self.vote_hold.check_leader(&vote)?;
-        let state = header.state.as_ref().ok_or_else(|| Status::invalid_argument("no state"))?;
-        let (last_log_id, last_membership) = pb::state_from_proto(state).map_err(malformed)?;
-        let meta = SnapshotMeta { last_log_id, last_membership };
-        let disk = |error: std::io::Error| Status::aborted(error.to_string());
-        let mut incoming = IncomingSnapshot::create(&self.options.snapshot_dir).await.map_err(disk)?;
-        while let Some(part) = parts.next().await {
-            incoming.write(&part?).await.map_err(disk)?;
-        }
-        let expected = SnapshotFile {
-            path: std::path::PathBuf::new(),
-            mark: mark_from_meta(&meta),
-            bytes: header.bytes,
-            crc32c: header.crc32c,
-        };
-        let copy = incoming.finish(expected).await.map_err(disk)?;
-        tracing::info!(group = %self.options.name, bytes = header.bytes, "installing a snapshot");
-        let snapshot = Snapshot { meta, snapshot: SnapshotSource::Received(copy) };
-        let done = self.raft.install_snapshot(vote, snapshot).await.map_err(fatal_status)?;
-        Ok(pb::SnapshotReply { vote: Some(pb::vote_to_proto(&done.vote)) })
     }
 
     async fn handle_forwarded(&self, request: pb::ProposeRequest) -> Result<pb::ProposeReply, Status> {
@@ -235,10 +203,19 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
         header: pb::SnapshotHeader,
         parts: SnapshotParts,
     ) -> Result<pb::SnapshotReply, Status> {
-        match disk_full_error(self.transport.headroom()) {
-            Some(refusal) => Err(refusal),
-            None => self.receive_snapshot(header, parts).await,
-        }
+        self.vote_hold.check_leader(&pb::vote_from_proto(header.vote.as_ref())?)?;
+        let vote = self.snapshots.put_stream(&self.raft, header, parts).await?;
+        Ok(pb::SnapshotReply { vote: Some(vote) })
+    }
+
+    async fn put_snapshot_chunk(
+        &self,
+        header: pb::SnapshotHeader,
+        chunk: pb::SnapshotChunk,
+    ) -> Result<pb::SnapshotChunkReply, Status> {
+        self.vote_hold.check_leader(&pb::vote_from_proto(header.vote.as_ref())?)?;
+        let vote = self.snapshots.put_chunk(&self.raft, header, chunk, self.clock.instant()).await?;
+        Ok(pb::SnapshotChunkReply { vote })
     }
 
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeReply, Status> {

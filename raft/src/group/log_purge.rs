@@ -1,12 +1,17 @@
-//! Keeps the log short. Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have
-//! grown too large, or when the disk lacks free space. Entries that a live follower lacks stay longer, but not without limit: a
-//! follower that cannot keep up gets a copy of the state instead.
+//! Keeps the log within its limits. Every node keeps as much as they allow, because any may lead when an absent node returns.
+//!
+//! Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have grown too large, or when
+//! the disk lacks free space. Entries that a follower needs stay longer, but never at the cost of new messages. At that bound, the
+//! follower gets a snapshot instead, or the transfer of its snapshot ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::StateMachine;
+use hub_core::size::format_bytes;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -14,6 +19,7 @@ use openraft::errors::Fatal;
 use super::core::{Core, Group};
 use crate::config::GroupOptions;
 use crate::log_store::PurgeableChunks;
+use crate::snapshot::FollowerMetrics;
 use crate::type_config::{C, LogId};
 
 /// Interval between checks. New entries cannot trigger them: a node whose log must shrink may refuse entries.
@@ -24,8 +30,10 @@ const MIN_PURGE_ENTRIES: u64 = 1_024;
 /// For followers that lack entries, the log may grow to this many times its limit. A follower that installs a copy of the state
 /// needs the entries after that copy next.
 const FOLLOWER_SIZE_FACTOR: u64 = 4;
-/// No entries are kept for a follower that has been silent for longer.
-const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// This many files stay for followers even on a low disk, so that a short delay does not cost them a snapshot.
+const MIN_FOLLOWER_CHUNKS: u64 = 4;
+/// A transfer may always pin this much, so that a leader with a low disk can still send its state to a larger one.
+const MIN_PINNED_BYTES: u64 = 16 << 20;
 
 /// The progress of a log: the last entry purged, covered by a checkpoint, and applied.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,11 +50,11 @@ struct LogProgress {
 struct SizePressure {
     /// The files above the limit. They stay while followers lack their entries.
     over_soft_limit: Option<PurgeableChunks>,
-    /// The files above the higher limit. They go even if followers lack their entries.
+    /// The files above the higher limit, which a low disk lowers. They go even if followers lack their entries.
     over_hard_limit: Option<PurgeableChunks>,
     /// The files whose space the disk lacks. They stay while followers lack their entries: a copy of the state needs more.
     disk_shortfall: Option<PurgeableChunks>,
-    /// The disk may have no room for a checkpoint, so none is made for `disk_shortfall`.
+    /// The disk may have no room for a checkpoint, so none is made.
     is_disk_full: bool,
 }
 
@@ -69,56 +77,125 @@ fn plan_purge(progress: LogProgress, pressure: SizePressure, options: &GroupOpti
     let covered = next_index(progress.checkpoint);
     let lacked = progress.first_unreplicated.unwrap_or(u64::MAX);
     let end = |files: Option<PurgeableChunks>| next_index(files.map(|files| files.last_index));
-    let for_space = end(pressure.disk_shortfall).min(if pressure.is_disk_full { covered } else { u64::MAX });
-    let too_large =
-        end(pressure.over_soft_limit).max(for_space).min(lacked).max(end(pressure.over_hard_limit));
+    let too_large = end(pressure.over_soft_limit)
+        .max(end(pressure.disk_shortfall))
+        .min(lacked)
+        .max(end(pressure.over_hard_limit));
     let too_many = covered.saturating_sub(options.keep_entries).min(lacked);
     let worth = MIN_PURGE_ENTRIES.min(options.checkpoint_every).max(1);
     let too_many = if too_many >= first + worth { too_many } else { 0 };
     let end = too_large.min(covered).max(too_many);
     PurgePlan {
-        checkpoint: too_large > covered && progress.applied > progress.checkpoint,
+        checkpoint: too_large > covered && progress.applied > progress.checkpoint && !pressure.is_disk_full,
         purge: end.checked_sub(1).filter(|last| *last >= first),
     }
 }
 
-/// The first entry that a follower lacks, given that its log reaches `matched`; `None` if the follower is not live.
-fn first_unreplicated(matched: Option<u64>, silent: Option<Duration>) -> Option<u64> {
-    silent.filter(|silent| *silent < FOLLOWER_TIMEOUT).map(|_| next_index(matched))
+/// Why a transfer that pins this much has to end. Pinned changes need as much space again when they are written back, so they must
+/// also fit into the `spare` bytes of the disk.
+fn pin_excess(pinned: u64, limit: u64, spare: u64) -> Option<String> {
+    let cure = match pinned {
+        ..=MIN_PINNED_BYTES => return None,
+        _ if pinned > spare => "give the leader more disk space",
+        _ if pinned > limit => "raise raft.log_bytes",
+        _ => return None,
+    };
+    Some(format!(
+        "newer changes had grown to {} on the leader; {cure}, or lower the load",
+        format_bytes(pinned)
+    ))
 }
 
 impl<M: StateMachine> Core<M> {
+    fn follower_metrics(&self) -> BTreeMap<NodeId, FollowerMetrics> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let end = next_index(metrics.last_log_index);
+        let silent_for = |node: &u64| Some(metrics.heartbeat.as_ref()?.get(node)?.as_ref()?.elapsed());
+
+        let followers = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
+        followers
+            .map(|(node, matched)| {
+                let next_index = next_index(matched.as_ref().map(LogId::index));
+                (
+                    NodeId(*node),
+                    FollowerMetrics {
+                        next_index,
+                        lag: end.saturating_sub(next_index),
+                        silent_for: silent_for(node),
+                    },
+                )
+            })
+            .collect()
+    }
+
     fn log_progress(&self) -> LogProgress {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: &Option<LogId>| id.as_ref().map(LogId::index);
-        let silent = |node: &u64| Some(metrics.heartbeat.as_ref()?.get(node)?.as_ref()?.elapsed());
-        let followers = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
         LogProgress {
             purged: index(&metrics.purged),
             checkpoint: index(&metrics.snapshot),
             applied: index(&metrics.last_applied),
-            first_unreplicated: followers
-                .filter_map(|(node, matched)| first_unreplicated(index(matched), silent(node)))
-                .min(),
+            first_unreplicated: self.followers.first_needed(next_index(index(&metrics.purged))),
         }
     }
 
+    fn max_follower_bytes(&self) -> u64 {
+        self.options.log.max_bytes.saturating_mul(FOLLOWER_SIZE_FACTOR)
+    }
+
+    fn min_follower_bytes(&self) -> u64 {
+        self.options.log.chunk_bytes as u64 * MIN_FOLLOWER_CHUNKS
+    }
+
     fn size_pressure(&self) -> SizePressure {
-        let most = self.options.log.max_bytes;
         let headroom = self.transport.headroom();
-        // Delete no more than necessary, so that a follower that has just been sent a copy has time to catch up.
-        let for_followers = most.saturating_mul(FOLLOWER_SIZE_FACTOR);
+        let shortfall = headroom.space().shortfall();
+        let mut hard_limit = self.max_follower_bytes();
+        if shortfall > 0 {
+            hard_limit =
+                hard_limit.min(self.log.size().saturating_sub(shortfall).max(self.min_follower_bytes()));
+        }
+
         SizePressure {
-            over_soft_limit: self.log.chunks_over_limit(most, most / 2),
-            over_hard_limit: self.log.chunks_over_limit(for_followers, for_followers),
-            disk_shortfall: self.log.oldest_chunks(headroom.shortfall()),
+            over_soft_limit: self.log.chunks_over_limit(self.options.log.max_bytes),
+            over_hard_limit: self.log.chunks_over_limit(hard_limit),
+            disk_shortfall: self.log.oldest_chunks(shortfall),
             is_disk_full: headroom.current() == DiskHeadroom::Exhausted,
         }
     }
 
+    /// Ends the transfers that pin too much of the log or of the disk.
+    fn bound_transfers(&self, pressure: SizePressure) {
+        let space = self.transport.headroom().space();
+        self.followers.abort_transfers(|next_index, pinned| {
+            if pressure.over_hard_limit.is_some_and(|files| files.last_index >= next_index) {
+                let cure = if space.shortfall() > 0 {
+                    "give the leader more disk space"
+                } else {
+                    "raise raft.log_bytes"
+                };
+                return Some(format!(
+                    "the leader's log had grown to {}; {cure}, or lower the load",
+                    format_bytes(self.log.size())
+                ));
+            }
+
+            let spare =
+                space.free.saturating_add(self.log.bytes_before(next_index)).saturating_sub(space.reserve);
+            pin_excess(pinned, self.max_follower_bytes(), spare)
+        });
+    }
+
     async fn purge_log(&self) -> Result<(), Fatal<C>> {
+        let now = self.clock.instant();
+        self.followers.update(self.follower_metrics(), now);
+        self.snapshots.expire(now);
+
         let pressure = self.size_pressure();
+        self.bound_transfers(pressure);
+
         let steps = plan_purge(self.log_progress(), pressure, &self.options);
         if let Some(last) = steps.purge {
             // The consensus layer delays the purge while it sends any of these entries, however long that takes.
@@ -138,13 +215,9 @@ impl<M: StateMachine> Group<M> {
     /// Bytes of the log that are deleted as soon as the disk lacks space.
     #[must_use]
     pub fn reclaimable_log_bytes(&self) -> u64 {
-        let SizePressure { over_soft_limit, over_hard_limit, .. } = self.core.size_pressure();
-        let lacked = self.core.log_progress().first_unreplicated.unwrap_or(u64::MAX);
-        let unneeded = [self.core.log.oldest_chunks(u64::MAX), over_soft_limit]
-            .into_iter()
-            .flatten()
-            .find(|files| files.last_index < lacked);
-        unneeded.or(over_hard_limit).map_or(0, |files| files.bytes)
+        let core = &self.core;
+        let unneeded = core.log.bytes_before(core.log_progress().first_unreplicated.unwrap_or(u64::MAX));
+        unneeded.max(core.log.size().saturating_sub(core.min_follower_bytes()))
     }
 }
 
@@ -275,18 +348,18 @@ mod tests {
         let before = size();
         assert_eq!(group.status().purged_index, 0);
         assert!(group.reclaimable_log_bytes() > 150_000, "the log counts as space for new messages");
-        transport.headroom().set_shortfall(150_000);
+        transport.headroom().set_space(crate::DiskSpace { free: 2_000_000, reserve: 2_150_000 });
         wait_until("a shorter log", async || size() + 150_000 <= before).await;
         transport.shutdown().await;
         group.shutdown().await;
     }
 
     #[test]
-    fn nothing_is_kept_for_a_silent_follower() {
-        let silent = |seconds| Some(Duration::from_secs(seconds));
-        assert_eq!(first_unreplicated(Some(9), silent(1)), Some(10));
-        assert_eq!(first_unreplicated(None, silent(1)), Some(0), "it is new");
-        assert_eq!(first_unreplicated(Some(9), silent(60)), None);
-        assert_eq!(first_unreplicated(Some(9), None), None);
+    fn a_transfer_ends_when_it_pins_more_than_the_limit_or_the_spare_disk() {
+        let excess = |pinned: u64, spare: u64| pin_excess(pinned << 20, 100 << 20, spare << 20);
+        assert_eq!(excess(100, 100), None);
+        assert_eq!(excess(16, 0), None, "a low disk alone prevents no transfer");
+        assert!(excess(101, 500).unwrap().contains("101.0 MiB on the leader; raise raft.log_bytes"));
+        assert!(excess(51, 50).unwrap().contains("more disk space"));
     }
 }

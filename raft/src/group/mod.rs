@@ -4,7 +4,6 @@ mod batcher;
 mod check_quorum;
 mod core;
 mod endpoint;
-mod export;
 mod fast_failover;
 mod forward;
 mod leadership;
@@ -24,4 +23,3 @@ mod vote_hold;
 pub(crate) use vote_hold::accept_log_loss;
 
 pub use self::core::{Group, GroupStatus};
-pub use self::export::{ExportedSnapshot, PendingExport};

@@ -25,9 +25,8 @@ pub struct LogOptions {
     pub cache_bytes: usize,
     /// Size of one log file, in bytes. Purging deletes whole files.
     pub chunk_bytes: usize,
-    /// Maximum total size of the files, in bytes. Above it, the older half is deleted. While a follower that answers lacks
-    /// entries, or installs a copy of the state, the leader's log may grow to four times this size. After that, a follower
-    /// that lacks deleted entries gets a copy.
+    /// Maximum total size of the files, in bytes. Above it, the oldest are deleted. While a follower that answers lacks
+    /// entries, or gets a snapshot, the leader's log may grow to four times this size, if the disk has room.
     pub max_bytes: u64,
     /// Maximum time that the synced mark on disk may lag behind the log.
     pub mark_delay: Duration,

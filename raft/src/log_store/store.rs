@@ -122,8 +122,23 @@ impl LogHandle {
         self.shared.upgrade().map_or(Ok(()), |shared| shared.split_syncs())
     }
 
-    /// The files to delete when the total exceeds `most` bytes: enough to leave at most `rest`.
-    pub(crate) fn chunks_over_limit(&self, most: u64, rest: u64) -> Option<PurgeableChunks> {
+    /// The total size of the files.
+    pub(crate) fn size(&self) -> u64 {
+        self.shared.upgrade().map_or(0, |shared| shared.read().on_disk_size())
+    }
+
+    /// The size of the closed files that hold only entries before `index`.
+    pub(crate) fn bytes_before(&self, index: u64) -> u64 {
+        let Some(shared) = self.shared.upgrade() else { return 0 };
+        let files = shared.read().stat().closed_chunks.into_iter();
+        files
+            .take_while(|file| file.log_state.last().is_none_or(|last| last.index < index))
+            .map(|file| file.size)
+            .sum()
+    }
+
+    /// The files to delete, so that at most `most` bytes are left.
+    pub(crate) fn chunks_over_limit(&self, most: u64) -> Option<PurgeableChunks> {
         let shared = self.shared.upgrade()?;
         let log = shared.read();
         let all = log.on_disk_size();
@@ -133,7 +148,7 @@ impl LogHandle {
         let mut purgeable = None;
         let mut left = all;
         for file in log.stat().closed_chunks {
-            if left <= rest {
+            if left <= most {
                 break;
             }
             left = left.saturating_sub(file.size);
@@ -147,8 +162,7 @@ impl LogHandle {
 
     /// The oldest files that hold `bytes` together, or all that can be deleted if they hold less.
     pub(crate) fn oldest_chunks(&self, bytes: u64) -> Option<PurgeableChunks> {
-        let rest = self.shared.upgrade()?.read().on_disk_size().saturating_sub(bytes);
-        self.chunks_over_limit(rest, rest).filter(|_| bytes > 0)
+        self.chunks_over_limit(self.size().saturating_sub(bytes)).filter(|_| bytes > 0)
     }
 
     pub(crate) fn with_stats<T>(&self, read: impl FnOnce(&SyncStats) -> T) -> Option<T> {

@@ -433,14 +433,14 @@ async fn a_log_that_is_too_large_says_what_has_to_go() {
         || fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
     let all: u64 = bytes();
     let handle = log.handle();
-    assert_eq!(handle.chunks_over_limit(all, 0), None);
-    let excess = handle.chunks_over_limit(20_000, 20_000).unwrap();
-    let purgeable = handle.chunks_over_limit(20_000, 10_000).unwrap();
+    assert_eq!(handle.chunks_over_limit(all), None);
+    let excess = handle.chunks_over_limit(20_000).unwrap();
+    let purgeable = handle.chunks_over_limit(10_000).unwrap();
     assert!(excess.last_index < purgeable.last_index, "{excess:?}, {purgeable:?}");
     assert!(purgeable.bytes >= all - 20_000, "{purgeable:?} of {all}");
     log.purge(log_id(1, 1, purgeable.last_index)).await.unwrap();
     append(&mut log, [entry(200, "z")]).await;
-    assert_eq!(handle.chunks_over_limit(20_000, 10_000), None);
+    assert_eq!(handle.chunks_over_limit(20_000), None);
     assert_eq!(count(&mut log).await as u64, 200 - purgeable.last_index);
     close(log, closed).await;
     // Half of the limit, a file that is not full, and the mark.

@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::task::AtomicWaker;
 use futures::{Stream, StreamExt, TryFutureExt};
 use hub_core::id::NodeId;
-use hub_core::port::AppliedMark;
-use openraft::RaftNetworkFactory;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes,
@@ -21,19 +18,18 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
+use openraft::{LogIdOptionExt as _, RaftNetworkFactory};
 use parking_lot::Mutex;
-use prost::Message;
-use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 
-use super::SNAPSHOT_PART_SIZE;
 use super::dial::TrafficClass;
 use super::transport::TransportInner;
 use crate::metrics::GroupMetrics;
 use crate::proto::raft_client::RaftClient;
 use crate::proto::{self as pb, Malformed};
-use crate::state_machine::{SnapshotSource, TempSnapshot};
+use crate::snapshot::{Followers, SnapshotSender};
+use crate::state_machine::SnapshotSource;
 use crate::type_config::{C, LogId, NodeAddr, Snapshot, Vote};
 
 type Client = RaftClient<tonic::transport::Channel>;
@@ -44,6 +40,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<TransportInner>,
     pub(crate) group: Arc<str>,
     pub(crate) metrics: Arc<GroupMetrics>,
+    pub(crate) followers: Followers,
     /// The last entry that must be purged now. openraft purges none that it may still send on an open stream.
     pub(crate) force_purge_index: watch::Receiver<u64>,
 }
@@ -53,6 +50,7 @@ pub(crate) struct PeerClient {
     network: Network,
     target: NodeId,
     class: TrafficClass,
+    snapshots: SnapshotSender,
 }
 
 impl RaftNetworkFactory<C> for Network {
@@ -75,7 +73,16 @@ impl Network {
     fn peer(&self, target: u64, node: &NodeAddr, class: TrafficClass) -> PeerClient {
         let target = NodeId(target);
         self.transport.hint_address(target, &node.addr);
-        PeerClient { network: self.clone(), target, class }
+        PeerClient {
+            network: self.clone(),
+            target,
+            class,
+            snapshots: SnapshotSender::new(self.clone(), target),
+        }
+    }
+
+    pub(crate) fn snapshot_channel(&self, target: NodeId) -> tonic::transport::Channel {
+        self.transport.channel(target, TrafficClass::Snapshot)
     }
 }
 
@@ -325,9 +332,9 @@ impl NetSnapshot<C> for PeerClient {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        let send = self.send_snapshot(vote, snapshot, option.hard_ttl());
+        let send = self.send_snapshot(vote, snapshot);
         tokio::select! {
             closed = cancel => Err(closed.into()),
             sent = send => sent,
@@ -336,8 +343,7 @@ impl NetSnapshot<C> for PeerClient {
 }
 
 impl PeerClient {
-    /// Checks that the node answers. Writing a copy of the state may take minutes, so none is written for an absent node, no
-    /// matter how often openraft retries.
+    /// Checks that the node answers. No state is pinned for an absent node, no matter how often openraft retries.
     async fn ping(&self) -> Result<(), RPCError<C>> {
         let client = self.network.transport.client(self.target);
         let call = client.wall_clock(pb::WallClockRequest {}).map_ok(tonic::Response::new);
@@ -345,81 +351,19 @@ impl PeerClient {
     }
 
     async fn send_snapshot(
-        &self,
+        &mut self,
         vote: Vote,
         snapshot: Snapshot,
-        limit: Duration,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        let SnapshotSource::Export(export) = snapshot.snapshot else {
-            return Err(NetworkError::from_string("there is no copy of the state to send").into());
+        let SnapshotSource::Local(state) = snapshot.snapshot else {
+            return Err(NetworkError::from_string("there is no state to send").into());
         };
         self.ping().await?;
-        let copy = export.await.map_err(NetworkError::from_string)?;
-        let AppliedMark { index, opaque } = &copy.file.mark;
-        if *index < snapshot.meta.last_log_id.as_ref().map_or(0, LogId::index) {
-            return Err(NetworkError::from_string("the copy of the state is older than expected").into());
-        }
-        let state = pb::AppliedState::decode(opaque.clone()).map_err(|error| NetworkError::new(&error))?;
-        let header = pb::SnapshotHeader {
-            group: self.network.group.to_string(),
-            vote: Some(pb::vote_to_proto(&vote)),
-            state: Some(state),
-            bytes: copy.file.bytes,
-            crc32c: copy.file.crc32c,
-        };
-        // Allow for at least 2 MiB/s.
-        let limit = limit + Duration::from_secs(copy.file.bytes >> 21);
-        tracing::info!(group = %self.network.group, to = %self.target, bytes = copy.file.bytes, index, "sending a snapshot");
-        let mut client = self.client(TrafficClass::Snapshot);
-        let call = client.snapshot(Request::new(snapshot_parts(header, copy)));
-        let reply = self.call_with_timeout(RPCTypes::InstallSnapshot, limit, call).await?;
-        self.network.metrics.snapshots_sent.inc();
-        Ok(SnapshotResponse::new(pb::vote_from_proto(reply.vote.as_ref()).map_err(malformed)?))
-    }
-}
 
-/// The header, then the file. If reading fails, the stream ends early, and the receiver notices the wrong length.
-fn snapshot_parts(
-    header: pb::SnapshotHeader,
-    copy: Arc<TempSnapshot>,
-) -> impl Stream<Item = pb::SnapshotPart> + Send {
-    use pb::snapshot_part::Part;
-    let part = |part| pb::SnapshotPart { part: Some(part) };
-    let file = futures::stream::unfold((None, copy), move |(file, copy)| async move {
-        let mut file = match file {
-            Some(file) => file,
-            None => open(&copy).await?,
-        };
-        let data = read_part(&mut file).await?;
-        Some((part(Part::Data(data)), (Some(file), copy)))
-    });
-    futures::stream::once(async move { part(Part::Header(header)) }).chain(file)
-}
-
-async fn open(copy: &TempSnapshot) -> Option<tokio::fs::File> {
-    match tokio::fs::File::open(&copy.file.path).await {
-        Ok(file) => Some(file),
-        Err(error) => {
-            tracing::error!(%error, "cannot read the copy of the state");
-            None
-        }
+        let sent = self.snapshots.send(vote, snapshot.meta.last_log_id.next_index(), state).await;
+        let vote = sent.map_err(NetworkError::from_string)?;
+        Ok(SnapshotResponse::new(pb::vote_from_proto(Some(&vote)).map_err(malformed)?))
     }
-}
-
-async fn read_part(file: &mut tokio::fs::File) -> Option<Bytes> {
-    let mut data = BytesMut::with_capacity(SNAPSHOT_PART_SIZE);
-    loop {
-        match file.read_buf(&mut data).await {
-            Ok(0) => break,
-            Ok(_) if data.len() >= SNAPSHOT_PART_SIZE => break,
-            Ok(_) => {}
-            Err(error) => {
-                tracing::error!(%error, "cannot read the copy of the state");
-                return None;
-            }
-        }
-    }
-    (!data.is_empty()).then(|| data.freeze())
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub use breaker::BreakerRpc;
 pub(crate) use client::Network;
 pub(crate) use dial::join_channel;
 pub use handshake::{HandshakeError, Refusal};
-pub use headroom::HeadroomTracker;
+pub use headroom::{DiskSpace, HeadroomTracker};
 pub use health::HealthRpc;
 pub use invitation::Invitation;
 pub use key::ClusterKey;
@@ -32,6 +32,3 @@ pub(crate) use server::{GroupEndpoint, JoinService, SnapshotParts};
 pub use stats::{StatsFn, StatsRpc};
 pub(crate) use transport::TransportInner;
 pub use transport::{BootstrapPromiseFn, Transport, TransportOptions, TroublesFn};
-
-/// Size of one part of a snapshot.
-pub(crate) const SNAPSHOT_PART_SIZE: usize = 512 << 10;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use hub_core::history::Volume;
 use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::Trouble;
@@ -43,6 +44,12 @@ pub(crate) trait GroupEndpoint: Send + Sync {
         header: pb::SnapshotHeader,
         parts: SnapshotParts,
     ) -> Result<pb::SnapshotReply, Status>;
+    async fn put_snapshot_chunk(
+        &self,
+        header: pb::SnapshotHeader,
+        chunk: pb::SnapshotChunk,
+    ) -> Result<pb::SnapshotChunkReply, Status>;
+
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeReply, Status>;
     async fn read_index(&self, request: pb::ReadIndexRequest) -> Result<pb::ReadIndexReply, Status>;
     async fn hand_over(&self, request: pb::CommandRequest) -> Result<pb::CommandReply, Status>;
@@ -234,6 +241,16 @@ impl Hub for PeerService {
         self.group(&request.into_inner().group)?.recall(node).await
     }
 
+    async fn put_snapshot_chunk(
+        &self,
+        request: Request<pb::SnapshotChunk>,
+    ) -> Result<pb::SnapshotChunkReply, Status> {
+        Self::require_member(&request)?;
+        let mut chunk = request.into_inner();
+        let header = chunk.header.take().ok_or_else(|| Status::invalid_argument("a chunk has no header"))?;
+        self.group(&header.group)?.put_snapshot_chunk(header, chunk).await
+    }
+
     async fn wall_clock(&self, request: Request<pb::WallClockRequest>) -> Result<pb::WallClockReply, Status> {
         Self::require_member(&request)?;
         Ok(pb::WallClockReply { wall_ms: self.transport.clock.wall().as_millis() })
@@ -241,6 +258,7 @@ impl Hub for PeerService {
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Result<pb::StatusReply, Status> {
         let trouble = |Trouble { check, detail, failing }| pb::Trouble { check, detail, failing };
+        let volume = |Volume { usable_bytes, available_bytes }| pb::Volume { usable_bytes, available_bytes };
         Ok(pb::StatusReply {
             node: self.transport.node.0,
             cluster: self.transport.cluster.to_be_bytes().to_vec().into(),
@@ -248,6 +266,7 @@ impl Hub for PeerService {
             version: self.transport.version.to_string(),
             groups: self.transport.groups().iter().map(|group| group.status()).collect(),
             disk_low: self.transport.headroom.current() > DiskHeadroom::Enough,
+            volume: self.transport.headroom.volume(self.transport.node).map(volume),
             tls: self.transport.tls_mode().as_str().to_owned(),
             leaving: self.transport.leaving.load(Ordering::Relaxed),
             troubles: self.transport.troubles().into_iter().map(trouble).collect(),

@@ -1,17 +1,17 @@
 //! Lets openraft drive a core `StateMachine`. Entries are decoded and applied in batches as they arrive. A routine snapshot
-//! is only the machine's own checkpoint; a copy is made when a follower needs one.
+//! is only the machine's own checkpoint; the whole state is read only when a follower needs one.
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use hub_core::codec::CodecError;
 use hub_core::error::code;
-use hub_core::port::{AppliedMark, SnapshotFile, StateMachineError};
+use hub_core::port::{AppliedMark, PendingSnapshot, SnapshotFile, SnapshotReader, StateMachineError};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use parking_lot::Mutex;
 use prost::Message;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::checkpoint::{LatestSnapshot, SnapshotBuilder};
 use super::encoded::{ApplyError, ApplyOutput, EncodedEntry, EncodedMachine};
 use super::mark::{mark_from_meta, read_mark};
-use super::snapshot::{Export, SnapshotSource, TempSnapshot, reset_snapshot_dir};
+use super::snapshot::{SnapshotSource, TempSnapshot, reset_snapshot_dir};
 use crate::failure::FirstFault;
 use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
@@ -37,12 +37,10 @@ pub(crate) type AppliedReceiver = watch::Receiver<Option<LogId>>;
 /// The parts of an adapter other than the machine.
 pub(crate) struct AdapterParts {
     pub(crate) metrics: Arc<GroupMetrics>,
-    /// Set once openraft runs. Before that, a snapshot is requested only for its mark.
+    /// Set once openraft runs. Before that, it asks for a snapshot to learn what is durable.
     pub(crate) running: Arc<AtomicBool>,
     /// The folder for copies.
     pub(crate) snapshot_dir: PathBuf,
-    /// The next copy is not for a follower: a new one is made, and it is not kept.
-    pub(crate) export_requested: Arc<AtomicBool>,
     /// Records the first error.
     pub(crate) fault: FirstFault,
     /// Receives the members of the group.
@@ -66,6 +64,8 @@ pub(crate) struct Adapter {
     applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
     latest: LatestSnapshot,
+    /// The last snapshot for a follower. While it is open, the machine may give the same one to the next.
+    open_snapshot: Arc<Mutex<Option<Weak<dyn SnapshotReader>>>>,
 }
 
 impl Adapter {
@@ -84,7 +84,7 @@ impl Adapter {
         let (applied, watch) = watch::channel(applied);
         let machine = Exclusive(Mutex::new(machine));
         parts.publish_membership(&membership);
-        Ok((Self { machine, parts, applied, membership, latest }, watch))
+        Ok((Self { machine, parts, applied, membership, latest, open_snapshot: Arc::default() }, watch))
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<C>>) -> Result<(), io::Error> {
@@ -130,30 +130,15 @@ impl Adapter {
         self.machine.get().close()
     }
 
-    /// A copy at least as new as the last applied entry or the last checkpoint, so that the log reaches back to it. It is
-    /// written while something waits for it, and entries continue to be applied meanwhile.
-    fn export_snapshot(&mut self) -> (SnapshotMeta, Export) {
-        let is_export = self.parts.export_requested.swap(false, Ordering::AcqRel);
-        if !is_export && let Some(copy) = self.latest.export() {
-            return copy;
-        }
-        let meta =
-            SnapshotMeta { last_log_id: *self.applied.borrow(), last_membership: self.membership.clone() };
-        let export = self.machine.get().export(&self.parts.snapshot_dir);
-        let export = async move { Ok(Arc::new(TempSnapshot { file: export.await.map_err(Arc::new)? })) };
-        let copy = (meta, export.boxed().shared());
-        if !is_export {
-            self.latest.set_export(copy.clone());
-        }
-        copy
+    pub(crate) fn snapshot(&mut self) -> PendingSnapshot {
+        self.machine.get().snapshot()
     }
 }
 
 impl AdapterParts {
-    /// The parts of a group that does not run yet and whose members are unknown.
+    /// The parts of a group whose members are unknown.
     pub(crate) fn new(metrics: Arc<GroupMetrics>, snapshot_dir: PathBuf, fault: FirstFault) -> Self {
-        let (running, export_requested, members) = Default::default();
-        Self { metrics, running, snapshot_dir, export_requested, fault, members }
+        Self { metrics, running: Arc::default(), snapshot_dir, fault, members: Arc::default() }
     }
 
     fn publish_membership(&self, membership: &StoredMembership) {
@@ -201,13 +186,18 @@ impl RaftStateMachine<C> for Adapter {
                     None => return Ok(()),
                 },
             };
+            let mut max_bytes = MAX_APPLY_BYTES;
             let mut bytes = payload_bytes(&first.0.payload);
             let mut batch = vec![first];
-            while batch.len() < MAX_APPLY_COMMANDS && bytes < MAX_APPLY_BYTES {
+            while batch.len() < MAX_APPLY_COMMANDS && bytes < max_bytes {
                 let Some(Some(next)) = entries.next().now_or_never() else { break };
                 let next = next?;
+                // Most batches have one entry, and need not ask.
+                if batch.len() == 1 {
+                    max_bytes = max_bytes.min(self.machine.get().max_batch_bytes().await);
+                }
                 bytes += payload_bytes(&next.0.payload);
-                if bytes > MAX_APPLY_BYTES {
+                if bytes > max_bytes {
                     carried = Some(next);
                     break;
                 }
@@ -233,12 +223,19 @@ impl RaftStateMachine<C> for Adapter {
     ) -> Result<(), io::Error> {
         let copy = match snapshot {
             SnapshotSource::Received(copy) => copy,
-            SnapshotSource::Export(export) => export.await.map_err(io::Error::other)?,
+            // openraft's contract includes this, although only its test suite makes use of it.
+            SnapshotSource::Local(state) => {
+                TempSnapshot::write(&self.parts.snapshot_dir, &*state.await.map_err(io::Error::other)?)?
+            }
             SnapshotSource::Mark => return Err(io::Error::other("a mark alone cannot be installed")),
         };
+
+        hub_failpoint::hit("snapshot_installing");
         let file = SnapshotFile { mark: mark_from_meta(meta), ..copy.file.clone() };
         let installed = self.machine.get().install(file).await;
         installed.map_err(|error| self.parts.machine_error(error))?;
+        hub_failpoint::hit("snapshot_installed");
+
         self.membership = meta.last_membership.clone();
         self.parts.publish_membership(&self.membership);
         self.latest.advance(meta.clone());
@@ -248,15 +245,22 @@ impl RaftStateMachine<C> for Adapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        if self.applied.borrow().is_none() {
+        let checkpoint = self.latest.checkpoint();
+        if checkpoint.last_log_id.is_none() {
             return Ok(None);
         }
-        if self.parts.running.load(Ordering::Acquire) {
-            let (meta, copy) = self.export_snapshot();
-            return Ok(Some(Snapshot { meta, snapshot: SnapshotSource::Export(copy) }));
-        }
-        let meta = self.latest.checkpoint();
-        Ok(meta.last_log_id.is_some().then_some(Snapshot { meta, snapshot: SnapshotSource::Mark }))
+
+        // The state that is sent may be newer than this says. The follower then skips the entries that it has already.
+        let is_shared = self.open_snapshot.lock().as_ref().is_some_and(|reader| reader.strong_count() > 0);
+        let applied =
+            SnapshotMeta { last_log_id: *self.applied.borrow(), last_membership: self.membership.clone() };
+        let meta =
+            if is_shared || !self.parts.running.load(Ordering::Acquire) { checkpoint } else { applied };
+
+        let open_snapshot = Arc::clone(&self.open_snapshot);
+        let state =
+            self.snapshot().inspect_ok(move |reader| *open_snapshot.lock() = Some(Arc::downgrade(reader)));
+        Ok(Some(Snapshot { meta, snapshot: SnapshotSource::Local(state.boxed()) }))
     }
 }
 

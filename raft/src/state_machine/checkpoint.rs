@@ -8,43 +8,26 @@ use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 
 use super::mark::meta_from_mark;
-use super::snapshot::{Export, SnapshotSource};
+use super::snapshot::SnapshotSource;
 use crate::failure::FirstFault;
 use crate::type_config::{C, Snapshot, SnapshotMeta};
 
-/// The newest checkpoint, and a copy for followers that is at least as new. Clones share them.
+/// The newest checkpoint. Clones share it.
 #[derive(Clone, Default)]
-pub(super) struct LatestSnapshot(Arc<Mutex<LatestState>>);
-
-#[derive(Default)]
-struct LatestState {
-    checkpoint: SnapshotMeta,
-    export: Option<(SnapshotMeta, Export)>,
-}
+pub(super) struct LatestSnapshot(Arc<Mutex<SnapshotMeta>>);
 
 impl LatestSnapshot {
     pub(super) fn checkpoint(&self) -> SnapshotMeta {
-        self.0.lock().checkpoint.clone()
+        self.0.lock().clone()
     }
 
-    /// Notes that the state is durable up to `meta`. An older copy is now useless, because the log may soon be purged beyond it.
+    /// Notes that the state is durable up to `meta`.
     pub(super) fn advance(&self, meta: SnapshotMeta) {
         let mut newest = self.0.lock();
         // A copy of the leader's state may have been installed while the checkpoint was written.
-        if meta.last_log_id > newest.checkpoint.last_log_id {
-            newest.export.take_if(|(copy, _)| copy.last_log_id < meta.last_log_id);
-            newest.checkpoint = meta;
+        if meta.last_log_id > newest.last_log_id {
+            *newest = meta;
         }
-    }
-
-    /// The copy, unless writing it has failed.
-    pub(super) fn export(&self) -> Option<(SnapshotMeta, Export)> {
-        self.0.lock().export.clone().filter(|(_, export)| !matches!(export.peek(), Some(Err(_))))
-    }
-
-    /// Keeps a copy of all that is applied.
-    pub(super) fn set_export(&self, copy: (SnapshotMeta, Export)) {
-        self.0.lock().export = Some(copy);
     }
 }
 
@@ -89,7 +72,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::state_machine::mark_from_meta;
+    use crate::state_machine::mark::mark_from_meta;
     use crate::type_config::log_id;
 
     fn meta(index: u64) -> SnapshotMeta {
@@ -107,15 +90,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_checkpoint_never_goes_back_and_only_a_newer_one_ends_the_copy() {
+    async fn a_checkpoint_never_goes_back() {
         let snapshot_state = LatestSnapshot::default();
         assert_eq!(reported(&snapshot_state, None).await.last_log_id, None);
-        snapshot_state.set_export((meta(5), std::future::pending().boxed().shared()));
         for index in [Some(5), None, Some(4)] {
             assert_eq!(reported(&snapshot_state, index).await, meta(5));
-            assert!(snapshot_state.export().is_some());
         }
         assert_eq!(reported(&snapshot_state, Some(6)).await, meta(6));
-        assert!(snapshot_state.export().is_none());
     }
 }

@@ -1,13 +1,13 @@
 //! One interface for every machine, which takes and returns bytes. So the consensus layer is compiled once, instead of once for
 //! each type of machine.
 
-use std::path::Path;
-
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hub_core::codec::{CodecError, Reply, decode_batch};
-use hub_core::port::{AppliedMark, Checkpoint, Entry, SnapshotFile, StateMachine, StateMachineError};
+use hub_core::port::{
+    AppliedMark, Checkpoint, Entry, PendingSnapshot, SnapshotFile, StateMachine, StateMachineError,
+};
 use hub_core::time::Timestamp;
 
 use crate::type_config::Replies;
@@ -43,13 +43,14 @@ pub(crate) enum ApplyError {
 /// The `StateMachine` port without its type parameters.
 pub(crate) trait EncodedMachine: Send {
     fn applied(&self) -> AppliedMark;
+    fn max_batch_bytes(&mut self) -> BoxFuture<'_, usize>;
     fn apply(
         &mut self,
         entries: Vec<EncodedEntry>,
         mark: AppliedMark,
     ) -> BoxFuture<'_, Result<ApplyOutput, ApplyError>>;
     fn begin_checkpoint(&mut self) -> BoxFuture<'_, Result<Checkpoint, StateMachineError>>;
-    fn export(&mut self, dir: &Path) -> BoxFuture<'static, Result<SnapshotFile, StateMachineError>>;
+    fn snapshot(&self) -> PendingSnapshot;
     fn install(&mut self, file: SnapshotFile) -> BoxFuture<'_, Result<(), StateMachineError>>;
     fn close(&mut self) -> BoxFuture<'_, Result<(), StateMachineError>>;
 }
@@ -120,6 +121,10 @@ impl<M: StateMachine> EncodedMachine for Encoded<M> {
         self.0.applied()
     }
 
+    fn max_batch_bytes(&mut self) -> BoxFuture<'_, usize> {
+        self.0.max_batch_bytes().boxed()
+    }
+
     fn apply(
         &mut self,
         entries: Vec<EncodedEntry>,
@@ -132,8 +137,8 @@ impl<M: StateMachine> EncodedMachine for Encoded<M> {
         self.0.begin_checkpoint().boxed()
     }
 
-    fn export(&mut self, dir: &Path) -> BoxFuture<'static, Result<SnapshotFile, StateMachineError>> {
-        self.0.export(dir).boxed()
+    fn snapshot(&self) -> PendingSnapshot {
+        self.0.snapshot()
     }
 
     fn install(&mut self, file: SnapshotFile) -> BoxFuture<'_, Result<(), StateMachineError>> {

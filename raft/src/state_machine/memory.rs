@@ -1,16 +1,16 @@
 //! A pure in-memory state machine. Its state is stored as a snapshot file plus the log after it, and readers share consistent
 //! views.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use hub_core::port::{
-    AppliedMark, Checkpoint, Entry, MemoryMachine, SnapshotFile, StateMachine, StateMachineError,
+    AppliedMark, Checkpoint, Entry, MemoryMachine, PendingSnapshot, SnapshotFile, SnapshotReader,
+    StateMachine, StateMachineError,
 };
 use tokio::sync::{Mutex, watch};
 
@@ -19,7 +19,6 @@ use crate::durable;
 use crate::log_store::OpenError;
 
 const FILE_NAME: &str = "state.snapshot";
-static NEXT_EXPORT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Where an in-memory machine stores its snapshots.
 #[derive(Clone, Debug)]
@@ -135,6 +134,27 @@ impl<M: MemoryMachine> MemoryState<M> {
     }
 }
 
+struct EncodedState {
+    mark: AppliedMark,
+    bytes: Bytes,
+}
+
+impl SnapshotReader for EncodedState {
+    fn mark(&self) -> &AppliedMark {
+        &self.mark
+    }
+
+    fn size(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let mut cursor = io::Cursor::new(&self.bytes);
+        cursor.set_position(offset);
+        cursor.read_exact(buffer)
+    }
+}
+
 fn io_failed(during: &'static str) -> impl FnOnce(io::Error) -> StateMachineError {
     move |source| StateMachineError::Io { during, source: Box::new(source) }
 }
@@ -183,18 +203,13 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
         Ok(write.boxed())
     }
 
-    fn export(
-        &mut self,
-        dir: &Path,
-    ) -> impl Future<Output = Result<SnapshotFile, StateMachineError>> + Send + 'static + use<M> {
+    fn snapshot(&self) -> PendingSnapshot {
         let mark = self.mark.clone();
         let machine = self.machine.clone();
-        let path = dir.join(format!("export-{}", NEXT_EXPORT_ID.fetch_add(1, Ordering::Relaxed)));
-        blocking("export", move || {
+        Box::pin(blocking("snapshot", move || {
             let bytes = snapshot_format::encode(&mark, &machine.encode());
-            std::fs::write(&path, &bytes)?;
-            Ok(SnapshotFile { path, mark, bytes: bytes.len() as u64, crc32c: crc32c::crc32c(&bytes) })
-        })
+            Ok(Arc::new(EncodedState { mark, bytes }) as Arc<dyn SnapshotReader>)
+        }))
     }
 
     async fn install(&mut self, file: SnapshotFile) -> Result<(), StateMachineError> {

@@ -10,7 +10,7 @@ mod snapshot_format;
 
 pub(crate) use adapter::{Adapter, AdapterParts, AppliedReceiver};
 pub(crate) use encoded::Encoded;
+pub(crate) use mark::read_mark;
 pub use mark::with_single_member;
-pub(crate) use mark::{mark_from_meta, read_mark};
 pub use memory::{MemoryOptions, MemoryState, View};
-pub(crate) use snapshot::{Export, IncomingSnapshot, SnapshotSource, TempSnapshot};
+pub(crate) use snapshot::{SnapshotSource, TempSnapshot};

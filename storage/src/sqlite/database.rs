@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sqlx::sqlite::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::error::DbError;
 
@@ -34,16 +35,16 @@ const ADD_V0_3_SCHEMA: &str = "
     CREATE INDEX deliveries_key ON deliveries (target, ordering_key, place) WHERE ordering_key IS NOT NULL;";
 
 /// The `user_version` of a database that may hold data of version 0.3, so that earlier versions refuse it instead of dropping
-/// that data. No migration leads to it; the next one must get the number after it.
+/// that data. No migration leads to it.
 const V0_3_VERSION: usize = 5;
 const MARK_V0_3: &str = "PRAGMA user_version = 5";
+/// The same for version 0.4, and the migration that leads to it.
+const V0_4_VERSION: usize = 6;
+const ADD_V0_4_SCHEMA: &str = include_str!("../../../migrations/sqlite/0006_retention.sql");
 
 /// Maximum size for a full check at start, which reads every page and compares every index with its table. Larger files are
 /// checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
 const MAX_FULL_CHECK_BYTES: u64 = 32 << 20;
-/// Number of pages in the write-ahead log after which a commit itself writes them back. This happens only if
-/// [`super::wal_checkpoint`] cannot keep up.
-const AUTOCHECKPOINT_PAGES: u32 = 32_000;
 
 /// Size of a page, in bytes.
 pub(super) const PAGE_SIZE: u64 = 4_096;
@@ -74,7 +75,8 @@ pub(super) fn writer_options(path: &Path) -> SqliteConnectOptions {
         .pragma("cache_size", "-16384")
         // For the journals of single statements: as files, each would be created and deleted.
         .pragma("temp_store", "memory")
-        .pragma("wal_autocheckpoint", AUTOCHECKPOINT_PAGES.to_string())
+        // After a long read, a commit would copy the whole write-ahead log. `wal_checkpoint` does that in the background.
+        .pragma("wal_autocheckpoint", "0")
         .pragma("journal_size_limit", (64 << 20).to_string())
 }
 
@@ -128,9 +130,9 @@ async fn schema_version(connection: &mut SqliteConnection) -> Result<usize, DbEr
         return Err(DbError::Corrupt("the file is not a message store of message-hub".to_owned()));
     }
     match usize::try_from(version) {
-        Ok(version) if (1..=V0_3_VERSION).contains(&version) => Ok(version),
+        Ok(version) if (1..=V0_4_VERSION).contains(&version) => Ok(version),
         _ => Err(DbError::Corrupt(format!(
-            "its schema is version {version}, this message-hub knows up to {V0_3_VERSION}; upgrade this node"
+            "its schema is version {version}, this message-hub knows up to {V0_4_VERSION}; upgrade this node"
         ))),
     }
 }
@@ -167,8 +169,33 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
 
 /// Marks the database, in the caller's transaction, as one that earlier versions than 0.3 must not open.
 pub(super) async fn mark_v0_3(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    if schema_version(connection).await? >= V0_3_VERSION {
+        return Ok(());
+    }
+
     let marked = sqlx::raw_sql(MARK_V0_3).execute(connection).await;
     marked.map(drop).map_err(DbError::sql("marking the version of the database"))
+}
+
+/// Adds the tables of version 0.4, in the caller's transaction. Earlier versions then refuse the database.
+pub(super) async fn add_v0_4_schema(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    let added = sqlx::raw_sql(ADD_V0_4_SCHEMA).execute(connection).await;
+    added.map(drop).map_err(DbError::sql("bringing the schema up to date"))
+}
+
+pub(super) async fn has_v0_4_schema(connection: &mut SqliteConnection) -> Result<bool, DbError> {
+    Ok(schema_version(connection).await? >= V0_4_VERSION)
+}
+
+/// Interrupts the statements of the connection once the result is dropped. Otherwise, they would run to their end.
+pub(super) async fn interrupt_on_drop(connection: &mut SqliteConnection) -> Result<DropGuard, DbError> {
+    const INSTRUCTIONS_PER_CHECK: i32 = 1_000;
+
+    let token = CancellationToken::new();
+    let guard = token.clone().drop_guard();
+    let mut handle = connection.lock_handle().await.map_err(DbError::sql("preparing a long statement"))?;
+    handle.set_progress_handler(INSTRUCTIONS_PER_CHECK, move || !token.is_cancelled());
+    Ok(guard)
 }
 
 /// Whether the database is too large for a full check at start.

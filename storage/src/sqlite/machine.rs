@@ -1,9 +1,12 @@
 //! The state machine of the `messages` group: one SQLite database.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use hub_core::port::{AppliedMark, Checkpoint, Entry, SnapshotFile, StateMachine, StateMachineError};
+use hub_core::port::{
+    AppliedMark, Checkpoint, Entry, PendingSnapshot, SnapshotFile, SnapshotReader, StateMachine,
+    StateMachineError,
+};
 use sqlx::Connection;
 
 use super::command::{Command, Reply};
@@ -11,6 +14,7 @@ use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::feed::Feed;
 use super::folder::DatabaseFolder;
+use super::pin::SharedPin;
 use super::read::Reader;
 use super::snapshot;
 use super::vacuum::FreeBytes;
@@ -32,6 +36,7 @@ pub struct SqliteMachine {
     mark: AppliedMark,
     feed: Arc<Feed>,
     reader: Reader,
+    pin: SharedPin,
 }
 
 impl Options {
@@ -44,7 +49,7 @@ impl Options {
         let mark = writer.pause().await?.state.mark().clone();
         let link = Some((writer.clone(), free_bytes, damaged));
         let reader = Reader::open(&folder.database(), self.readers.max(1), link);
-        Ok(SqliteMachine { writer, folder, mark, feed, reader })
+        Ok(SqliteMachine { writer, folder, mark, feed, reader, pin: SharedPin::default() })
     }
 }
 
@@ -74,6 +79,7 @@ impl SqliteMachine {
         self.reader.switch(&path).await;
         old.close().await.map_err(DbError::sql("closing the replaced database"))?;
         self.mark = paused.state.mark().clone();
+        self.pin = SharedPin::default();
         self.folder.clean()?;
         paused.state.end_step();
         Ok(())
@@ -95,6 +101,10 @@ impl StateMachine for SqliteMachine {
         self.mark.clone()
     }
 
+    async fn max_batch_bytes(&mut self) -> usize {
+        self.writer.max_batch_bytes().await
+    }
+
     async fn apply(
         &mut self,
         entries: Vec<Entry<Command>>,
@@ -112,17 +122,11 @@ impl StateMachine for SqliteMachine {
         Ok(self.writer.begin_checkpoint().await?)
     }
 
-    fn export(
-        &mut self,
-        dir: &Path,
-    ) -> impl Future<Output = Result<SnapshotFile, StateMachineError>> + Send + 'static + use<> {
+    fn snapshot(&self) -> PendingSnapshot {
+        let pin = self.pin.clone();
         let writer = self.writer.clone();
         let database = self.folder.database();
-        let dir = dir.to_owned();
-        async move {
-            writer.make_visible().await?;
-            snapshot::export(&database, &dir).await.map_err(Into::into)
-        }
+        Box::pin(async move { Ok(pin.acquire(&writer, &database).await? as Arc<dyn SnapshotReader>) })
     }
 
     async fn install(&mut self, file: SnapshotFile) -> Result<(), StateMachineError> {

@@ -5,6 +5,7 @@
 //! feed as its stamper), [`StoreOptions::build`]. Then run the [`StoreService`] that comes with the store.
 
 mod apply;
+mod backup;
 mod bulk;
 mod changes;
 mod checksum;
@@ -17,6 +18,7 @@ mod export;
 mod feed;
 mod folder;
 mod machine;
+mod pin;
 mod read;
 mod record;
 mod recount;
@@ -31,11 +33,12 @@ mod wal_checkpoint;
 mod write_connection;
 mod writer;
 
+pub use backup::NeededHistory;
 pub use command::{Command, Reply};
 pub use error::DbError;
 pub use export::Export;
 pub use feed::Feed;
 pub use machine::{Options, SqliteMachine};
-pub use read::Reader;
+pub use read::{FinishedMessage, HistoryBatch, HistoryCursor, Reader, Usage};
 pub use repair::{RepairReport, repair};
 pub use store::{DiskGuard, DiskLimit, Store, StoreOptions, StorePorts, StoreService};

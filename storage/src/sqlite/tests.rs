@@ -1,6 +1,7 @@
 //! Crashes and copies: the data on disk is either intact, or reported as damaged.
 
 mod damage;
+mod history;
 mod scan;
 mod working_set;
 
@@ -11,8 +12,8 @@ use std::time::Duration;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Message, NewMessage};
 use hub_core::port::{
-    AppliedMark, BacklogLimits, Entry, FreeSlots, QueueSignal, SnapshotFile, StateMachine, StateMachineError,
-    Submitted,
+    AppliedMark, BacklogLimits, Entry, FreeSlots, PendingSnapshot, QueueSignal, SnapshotFile, SnapshotReader,
+    StateMachine, StateMachineError, Submitted,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -92,7 +93,23 @@ async fn snapshot_at(index: u64, dir: &Path) -> SnapshotFile {
     let source = tempfile::tempdir().unwrap();
     let mut machine = open(source.path()).await.unwrap();
     apply(&mut machine, 1..=index).await;
-    machine.export(dir).await.unwrap()
+    export(machine.snapshot(), dir).await
+}
+
+async fn export(snapshot: PendingSnapshot, dir: &Path) -> SnapshotFile {
+    save(&*snapshot.await.unwrap(), dir)
+}
+
+fn save(snapshot: &dyn SnapshotReader, dir: &Path) -> SnapshotFile {
+    let bytes = snapshot.read_chunk(0, usize::MAX).unwrap();
+    let path = dir.join("snapshot");
+    std::fs::write(&path, &bytes).unwrap();
+    SnapshotFile {
+        path,
+        mark: snapshot.mark().clone(),
+        bytes: snapshot.size(),
+        crc32c: crc32c::crc32c(&bytes),
+    }
 }
 
 #[tokio::test]
@@ -284,7 +301,7 @@ async fn the_database_stays_locked_through_checkpoints_and_copies() {
         assert!(is_locked(&database), "{name}");
         assert_eq!(machine.checkpoint().await.unwrap(), Some(mark(index)));
         assert!(is_locked(&database), "{name} after a checkpoint");
-        let copy = machine.export(dir.path()).await.unwrap();
+        let copy = export(machine.snapshot(), dir.path()).await;
         assert!(is_locked(&database), "{name} after a copy");
         machine.install(copy).await.unwrap();
     }
@@ -314,9 +331,8 @@ async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = open(source.path()).await.unwrap();
     apply(&mut machine, 1..=50).await;
-    let export = machine.export(dir.path());
+    let export = export(machine.snapshot(), dir.path());
     let (copy, ()) = tokio::join!(export, apply(&mut machine, 51..=60));
-    let copy = copy.unwrap();
     assert!((50..=60).contains(&copy.mark.index), "{copy:?}");
     let mut other = open(target.path()).await.unwrap();
     apply(&mut other, 1..=3).await;
@@ -332,6 +348,31 @@ async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
     assert_eq!(file_names(target.path()), ["current".to_owned(), format!("messages-{}.db", held.index)]);
     close(other).await;
     assert_eq!(open(target.path()).await.unwrap().applied(), mark(70));
+}
+
+#[tokio::test]
+async fn a_snapshot_needs_no_copy_and_stays_the_same_through_commits_and_checkpoints() {
+    let [source, target] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut machine = open(source.path()).await.unwrap();
+    apply(&mut machine, 1..=50).await;
+    let snapshot = machine.snapshot().await.unwrap();
+    let before = snapshot.read_chunk(0, usize::MAX).unwrap();
+
+    for round in 0..30 {
+        apply(&mut machine, 51 + round * 10..=60 + round * 10).await;
+        assert_eq!(machine.checkpoint().await.unwrap(), None, "the log must still reach the snapshot");
+    }
+    assert!(snapshot.read_chunk(0, usize::MAX).unwrap() == before);
+    assert!(snapshot.pinned_bytes() > 0);
+    assert_eq!(file_names(source.path()), ["current", "messages-0.db"]);
+    assert_eq!(*machine.snapshot().await.unwrap().mark(), mark(50), "a second follower shares it");
+
+    let mut other = open(target.path()).await.unwrap();
+    other.install(save(&*snapshot, target.path())).await.unwrap();
+    assert_eq!(existing_messages(&other, 1..=60).await.unwrap().len(), 50);
+
+    drop(snapshot);
+    assert_eq!(*machine.snapshot().await.unwrap().mark(), mark(350));
 }
 
 #[tokio::test]
@@ -398,7 +439,7 @@ async fn a_copy_whose_open_rows_are_damaged_changes_nothing() {
     apply(&mut machine, 1..=5).await;
     let damage = "UPDATE deliveries SET target = 'other' WHERE seq = 1";
     sqlx::query(damage).execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
-    let copy = machine.export(dir.path()).await.unwrap();
+    let copy = export(machine.snapshot(), dir.path()).await;
     let mut other = open(target.path()).await.unwrap();
     apply(&mut other, 1..=3).await;
     assert!(matches!(other.install(copy).await, Err(StateMachineError::Corrupt(_))));

@@ -22,7 +22,7 @@ pub(super) struct WriteConnection {
     session: Arc<Mutex<Session>>,
     /// The number of batches of entries that are committed, so that readers see them.
     committed_batches: Arc<AtomicU64>,
-    pub(super) tasks: TaskTracker,
+    tasks: TaskTracker,
 }
 
 /// The connection while no write runs.
@@ -137,8 +137,15 @@ impl Session {
             .map_err(DbError::sql("committing the applied entries"))?;
         self.in_transaction = false;
         committed_batches.store(commit.batches, Ordering::Release);
-        if self.checkpointer.after_commit(commit.commands)? {
-            wal_checkpoint::checkpoint(self.sql()).await?;
+
+        let wal = wal_checkpoint::status(self.sql()).await?;
+        if self.checkpointer.after_commit(commit.commands, wal)? {
+            self.checkpointer.run_inline(&mut self.connection).await?;
+        }
+
+        // Releasing pages writes to the write-ahead log, which only grows while a long read prevents checkpoints.
+        if !wal.is_nearly_complete() {
+            return self.vacuum.measure(&mut self.connection).await.map(drop);
         }
         self.vacuum.after_commit(&mut self.connection, commit.machine.clock).await
     }

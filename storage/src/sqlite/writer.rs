@@ -28,8 +28,9 @@ use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::recount::recount;
 use super::table;
+use super::table::retention::Retention;
 use super::vacuum::{FreeBytes, Vacuum};
-use super::wal_checkpoint::{self, WalCheckpointer};
+use super::wal_checkpoint::WalCheckpointer;
 use super::write_connection::{PendingCommit, Session, SessionGuard, WriteConnection};
 use super::{column, database, record};
 
@@ -41,6 +42,8 @@ const MAX_TRANSACTION_COMMANDS: usize = 4_000;
 const MAX_TRANSACTION_BYTES: usize = 8 << 20;
 /// Number of targets that are looked up at a time. Between two such steps, entries can be applied.
 const TARGETS_PER_STEP: usize = 64;
+/// How often free pages are released between two checkpoints.
+const SHRINK_STEPS: usize = 4;
 
 const EXPIRED: &str = "SELECT DISTINCT d.target AS target FROM deliveries d INDEXED BY deliveries_lease \
      WHERE d.owner IS NOT NULL AND d.lease_end <= ?";
@@ -52,21 +55,7 @@ const NEXT_EXPIRY: &str = "SELECT min(d.lease_end) FROM deliveries d INDEXED BY 
 pub(super) struct Writer {
     state: Arc<Mutex<State>>,
     connection: WriteConnection,
-    progress: Arc<BatchCounters>,
-}
-
-/// Counts the batches of entries.
-#[derive(Default)]
-struct BatchCounters {
-    applied: AtomicU64,
-    /// Those before the last call of [`Writer::shrink`].
-    shrunk: AtomicU64,
-}
-
-impl BatchCounters {
-    fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Acquire)
-    }
+    applied_batches: Arc<AtomicU64>,
 }
 
 /// The replies to each entry, and their effects.
@@ -85,7 +74,7 @@ pub(super) struct State {
     machine: MachineState,
     set: WorkingSet,
     transaction: Option<OpenTransaction>,
-    progress: Arc<BatchCounters>,
+    applied_batches: Arc<AtomicU64>,
     /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
     /// stored one.
     poisoned: bool,
@@ -113,7 +102,7 @@ impl Writer {
         recount(&mut connection, &mut machine).await?;
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
-        let progress = Arc::<BatchCounters>::default();
+        let applied_batches = Arc::<AtomicU64>::default();
         let connection = WriteConnection::new(connection, WalCheckpointer::open(path)?, vacuum);
         let state = State {
             connection: connection.clone(),
@@ -121,11 +110,11 @@ impl Writer {
             machine,
             set: WorkingSet::default(),
             transaction: None,
-            progress: Arc::clone(&progress),
+            applied_batches: Arc::clone(&applied_batches),
             poisoned: false,
             damaged,
         };
-        Ok(Self { state: Arc::new(Mutex::new(state)), connection, progress })
+        Ok(Self { state: Arc::new(Mutex::new(state)), connection, applied_batches })
     }
 
     /// Applies entries. They become visible when anyone reads.
@@ -145,6 +134,23 @@ impl Writer {
     /// The newest time of any applied entry.
     pub(super) async fn clock(&self) -> Timestamp {
         self.state.lock().await.machine.clock
+    }
+
+    /// How many bytes of entries one transaction can take. The end of a message is small in the log, but rewrites its whole row. So
+    /// a node that catches up on a drained backlog could otherwise fill its disk with one batch.
+    pub(super) async fn max_batch_bytes(&self) -> usize {
+        const LOG_BYTES_PER_END: usize = 100;
+
+        let state = self.state.lock().await;
+        let sizes =
+            state.machine.backlog.values().filter_map(|counters| counters.bytes.checked_div(counters.depth));
+        let largest = usize::try_from(sizes.max().unwrap_or(0)).unwrap_or(usize::MAX);
+        MAX_TRANSACTION_BYTES / largest.max(1) * LOG_BYTES_PER_END
+    }
+
+    /// What the applied entries say about retention.
+    pub(super) async fn retention(&self) -> Retention {
+        self.state.lock().await.machine.retention.unwrap_or_default()
     }
 
     /// Waits for the running write or commit.
@@ -238,7 +244,7 @@ impl Writer {
 
     /// Makes everything applied before this call visible to readers.
     pub(super) async fn make_visible(&self) -> Result<(), DbError> {
-        let applied = self.progress.applied();
+        let applied = self.applied_batches.load(Ordering::Acquire);
         if self.connection.has_committed(applied) {
             return Ok(());
         }
@@ -254,7 +260,7 @@ impl Writer {
     /// Answers for a message that the open transaction has changed, without a write or a commit. For all others, the caller
     /// continues with the committed state, so that readers of old messages do not hold up the entries.
     pub(super) async fn record(&self, id: MessageId) -> Result<ControlFlow<Option<Record>>, DbError> {
-        if self.connection.has_committed(self.progress.applied()) {
+        if self.connection.has_committed(self.applied_batches.load(Ordering::Acquire)) {
             return Ok(ControlFlow::Continue(()));
         }
         let mut state = self.lock().await?;
@@ -296,32 +302,50 @@ impl Writer {
         Ok((found, committed))
     }
 
-    /// Returns some free pages of the database file to the file system, unless entries were applied since the last call.
+    /// Returns some free pages of the database file to the file system. Entries are applied between the steps.
     pub(super) async fn shrink(&self) -> Result<(), DbError> {
-        let applied = self.progress.applied();
-        if self.progress.shrunk.swap(applied, Ordering::Relaxed) != applied {
-            return Ok(());
-        }
-        let mut paused = self.commit().await?;
-        let Session { connection, checkpointer, vacuum, .. } = &mut *paused.session;
         // A file of an earlier version that was too large to rewrite keeps its pages.
-        if database::pragma(connection, "PRAGMA auto_vacuum").await? == 0 {
+        if database::pragma(self.connection.lock().await?.sql(), "PRAGMA auto_vacuum").await? == 0 {
             return Ok(());
         }
-        checkpointer.wait_idle().await?;
+
         // Releasing pages writes to the write-ahead log. While a long read prevents a checkpoint, that log would only grow.
-        if !wal_checkpoint::checkpoint(connection).await?.is_complete() {
+        if !self.write_back().await? {
             return Ok(());
         }
-        vacuum.release(connection).await?;
+        for _ in 0..SHRINK_STEPS {
+            let mut paused = self.commit().await?;
+            let Session { connection, vacuum, .. } = &mut *paused.session;
+            vacuum.release(connection).await?;
+        }
+
         // The file gets smaller once the log is written back.
-        wal_checkpoint::checkpoint(connection).await.map(drop)
+        self.write_back().await.map(drop)
+    }
+
+    /// Writes what is applied to the database file, while further entries are applied. `false` if a reader prevents that.
+    async fn write_back(&self) -> Result<bool, DbError> {
+        let synced = self.commit().await?.session.checkpointer.sync();
+        synced.await
+    }
+
+    /// Pauses at a moment at which the database file alone holds the whole state. `None` if a reader prevents that.
+    pub(super) async fn pause_written_back(&self) -> Result<Option<PausedWriter>, DbError> {
+        // The second pass takes what was applied during the first, which may be long.
+        if !(self.write_back().await? && self.write_back().await?) {
+            return Ok(None);
+        }
+
+        let mut paused = self.commit().await?;
+        let Session { connection, checkpointer, .. } = &mut *paused.session;
+        let is_complete = checkpointer.run_inline(connection).await?.is_complete();
+        Ok(is_complete.then_some(paused))
     }
 
     /// Commits, and begins to write everything to the database file. Entries are applied again before that has ended.
     pub(super) async fn begin_checkpoint(&self) -> Result<Checkpoint, DbError> {
         let mut paused = self.commit().await?;
-        let synced = paused.session.checkpointer.sync(&self.connection.tasks);
+        let synced = paused.session.checkpointer.sync();
         let mark = paused.state.mark.clone();
         Ok(Box::pin(async move { Ok(synced.await?.then_some(mark)) }) as Checkpoint)
     }
@@ -390,7 +414,7 @@ impl State {
             (grant.messages, _) = self.uncommitted_messages(&ids).await?;
         }
         self.mark = mark.clone();
-        let first_batch = self.progress.applied.fetch_add(1, Ordering::AcqRel) + 1;
+        let first_batch = self.applied_batches.fetch_add(1, Ordering::AcqRel) + 1;
         let clock = self.machine.clock;
         let transaction = self.transaction.get_or_insert(OpenTransaction {
             first_batch,
@@ -399,7 +423,7 @@ impl State {
             bytes: 0,
         });
         transaction.commands += count;
-        transaction.bytes += bytes;
+        transaction.bytes += bytes + usize::try_from(effects.ended_bytes).unwrap_or(MAX_TRANSACTION_BYTES);
         if clock.since(transaction.since) >= MAX_TRANSACTION_AGE
             || transaction.commands >= MAX_TRANSACTION_COMMANDS
             || transaction.bytes >= MAX_TRANSACTION_BYTES
@@ -441,7 +465,7 @@ impl State {
             mark: self.mark.clone(),
             machine: self.machine.to_commit(self.set.begin_commit()),
             commands: transaction.commands,
-            batches: self.progress.applied(),
+            batches: self.applied_batches.load(Ordering::Acquire),
         };
         self.connection.spawn_write(session, changes, Some(commit));
         self.set.trim();
@@ -450,6 +474,11 @@ impl State {
 }
 
 impl PausedWriter {
+    /// The database file. Do not open it again: closing any descriptor of a file releases all of SQLite's locks on it.
+    pub(super) fn file(&self) -> Arc<std::fs::File> {
+        self.session.checkpointer.file()
+    }
+
     /// The connection, with which tests damage the database.
     #[cfg(test)]
     pub(super) fn connection(&mut self) -> &mut SqliteConnection {

@@ -21,7 +21,7 @@ use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
     ArchiveEntry, ClaimDue, ClaimOne, GrantedClaim, HoldDecision, Insert, Item, PruneArchive, PruneAudit,
-    Sweep,
+    Sweep, TrimHistory,
 };
 use hub_storage::sqlite::{Command, Reply};
 use uuid::Uuid;
@@ -215,6 +215,16 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("forget_archived", Command::PruneArchive(PruneArchive { before: at(9), limit: 1_000 })),
         ("hasten", Command::MakeDue(vec![id(1), id(2)])),
         ("expedite", Command::Expedite(vec![id(1), id(2)])),
+        (
+            "trim_history",
+            Command::TrimHistory(TrimHistory {
+                messages: vec![id(1), id(2)],
+                tombstones: vec![id(2)],
+                until: at(9),
+                retention: Duration::from_secs(600),
+            }),
+        ),
+        ("set_key_retention", Command::SetKeyRetention(Duration::from_secs(600))),
         ("claim_one", Command::ClaimOne(claim_one)),
         ("insert_v5", Command::Insert(with_key_and_extras())),
         ("settle_v2", Command::Settle(settlements_v2())),
@@ -306,6 +316,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
+        "set_key_retention" | "trim_history" => "0.4.0",
         "ack"
         | "acked"
         | "claim_one"

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use hub_core::access::Scope;
 use hub_core::error::code;
-use hub_core::port::BackupError;
+use hub_core::port::{BackupError, BackupScope};
 
 use crate::extract::Params;
 use crate::hub::Hub;
@@ -49,17 +49,21 @@ impl From<BackupError> for Problem {
     path = "/api/v1/cluster/backup",
     operation_id = "backUpCluster",
     tag = "cluster",
-    params(ReasonHeader),
+    params(
+        ("without_history" = Option<bool>, Query, description = "Leaves out the finished messages that nothing needs. Open messages, dead letters and idempotency keys stay."),
+        ReasonHeader,
+    ),
     responses((status = 200, description = "The backup.", body = Vec<u8>, content_type = "application/octet-stream")),
 )]
 pub(super) async fn save(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
-    params: Params,
+    mut params: Params,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
+    let scope = if params.flag("without_history") { BackupScope::WithoutHistory } else { BackupScope::Full };
     params.finish()?;
-    let work = async { Ok(hub.backups.begin(hub.long_deadline()).await?) };
+    let work = async { Ok(hub.backups.begin(scope, hub.long_deadline()).await?) };
     let backup = change.audited(&hub, "cluster.backup", hub.cluster.node_id(), work).await?;
     change.log_change();
     let pieces = stream::unfold(backup, |mut backup| async move {

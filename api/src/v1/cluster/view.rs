@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hub_core::control::Formats;
-use hub_core::port::{CheckStatus, ClusterStatus, GroupStatus, NodeStatus, Trouble};
+use hub_core::port::{CatchUp, CheckStatus, ClusterStatus, GroupStatus, NodeStatus, StoreStatus, Trouble};
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -30,6 +30,39 @@ pub struct ClusterView {
     /// Present while a restored cluster calls no services. To end that, call `POST /cluster/resume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standstill: Option<StandstillView>,
+    /// The built-in store of the answering node; absent with PostgreSQL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreView>,
+}
+
+/// The built-in message store of one node.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct StoreView {
+    /// The size of its data.
+    pub used_bytes: u64,
+    /// The size above which the oldest finished messages are deleted; null without a limit.
+    #[schema(required = true)]
+    pub limit_bytes: Option<u64>,
+    /// It has every message that has finished since then; null if it has no finished message.
+    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    pub history_since: Option<Timestamp>,
+    /// The time until it fills the disk, at its growth of the last hour; null if it does not.
+    #[schema(required = true)]
+    pub full_in_seconds: Option<u64>,
+    /// How long the idempotency key of a message is remembered.
+    pub key_retention_seconds: u64,
+}
+
+impl From<StoreStatus> for StoreView {
+    fn from(store: StoreStatus) -> Self {
+        Self {
+            used_bytes: store.used_bytes,
+            limit_bytes: store.limit_bytes,
+            history_since: store.history_since,
+            full_in_seconds: store.full_in.map(|time| time.as_secs()),
+            key_retention_seconds: store.key_retention.as_secs(),
+        }
+    }
 }
 
 /// Which versions the nodes may run, and what remains of an upgrade.
@@ -105,6 +138,35 @@ pub struct GroupView {
     pub voters: Vec<u64>,
     /// The nodes that replicate but do not vote.
     pub learners: Vec<u64>,
+    /// If the answering node leads: the followers that get a snapshot, or do not catch up. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub catching_up: Vec<CatchUpView>,
+}
+
+/// A follower that is behind.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct CatchUpView {
+    /// The follower.
+    pub node: u64,
+    /// The size of the snapshot that it is being sent; 0 if there is none.
+    pub snapshot_bytes: u64,
+    /// How much of that it has.
+    pub sent_bytes: u64,
+    /// Why it does not catch up; null if it does.
+    #[schema(required = true)]
+    pub error: Option<String>,
+}
+
+impl From<CatchUp> for CatchUpView {
+    fn from(follower: CatchUp) -> Self {
+        let snapshot = follower.snapshot.unwrap_or_default();
+        Self {
+            node: follower.node.0,
+            snapshot_bytes: snapshot.total_bytes,
+            sent_bytes: snapshot.sent_bytes,
+            error: follower.error,
+        }
+    }
 }
 
 /// A node.
@@ -147,6 +209,7 @@ impl From<ClusterStatus> for ClusterView {
                 messages: status.messages.map(GroupView::from),
             },
             nodes: status.nodes.into_iter().map(NodeView::from).collect(),
+            store: status.store.map(StoreView::from),
             standstill: status.restore_hold.map(|found| StandstillView { backup_at: found.backup_at }),
         }
     }
@@ -163,6 +226,7 @@ impl From<GroupStatus> for GroupView {
             applied_index: group.applied_index,
             purged_index: group.purged_index,
             snapshot_index: group.snapshot_index,
+            catching_up: group.catching_up.into_iter().map(CatchUpView::from).collect(),
             voters: group.voters.into_iter().map(|node| node.0).collect(),
             learners: group.learners.into_iter().map(|node| node.0).collect(),
         }

@@ -38,8 +38,8 @@ pub enum Severity {
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
-    /// `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`,
-    /// `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
+    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+    /// `sagas_stuck`, `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
     /// `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
@@ -249,6 +249,15 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
     if ["control", "messages", "drain", "restore"].contains(&trouble.check.as_str()) {
         return None;
     }
+    if trouble.check == Check::REPLICATION {
+        return Some(Finding::new(
+            "node_behind",
+            Severity::Critical,
+            &trouble.detail,
+            &command::cluster_status(),
+        ));
+    }
+
     let is_refused = [Check::RAFT_CERTIFICATE, Check::REST_CERTIFICATE].contains(&trouble.check.as_str());
     let severity = if trouble.failing || is_refused { Severity::Critical } else { Severity::Warning };
     let explanation = format!("node {}: {}: {}", node.id, trouble.check, trouble.detail);
@@ -430,6 +439,7 @@ mod tests {
             nodes: voters.iter().map(node).collect(),
             formats: Formats::default(),
             restore_hold: None,
+            store: None,
         }
     }
 

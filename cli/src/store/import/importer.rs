@@ -1,5 +1,7 @@
 //! Sends rows until the hub has accepted or refused each, and keeps the journal ahead of the requests.
 
+use std::time::Duration;
+
 use std::collections::HashSet;
 
 use hub_storage::postgres::LegacyMessage;
@@ -19,6 +21,8 @@ pub(super) struct Importer {
     pub(super) client: Client,
     /// The subject of the token.
     pub(super) caller: Option<String>,
+    /// How long the hub remembers an idempotency key.
+    pub(super) key_retention: Duration,
     pub(super) allow_unregistered: bool,
     pub(super) resend_unknown: bool,
     pub(super) journal: Journal,
@@ -72,7 +76,7 @@ impl Importer {
 
     /// Reports the row if it is not to be sent.
     fn needs_sending(&mut self, row: Uuid, attempt: &SendAttempt) -> bool {
-        match self.journal.state(row, attempt) {
+        match self.journal.state(row, attempt, self.key_retention) {
             RowState::Accepted => self.report.imported_before += 1,
             RowState::Unknown if !self.resend_unknown => self.report.unknown.push(row),
             RowState::Unsent | RowState::InDoubt | RowState::Unknown => return true,
@@ -88,8 +92,9 @@ impl Importer {
     ) -> Result<Option<Error>, Failure> {
         // A row that is in doubt keeps the time of its first request, and a refusal of this one does not end the doubt.
         let ids = rows.iter().map(|row| row.id);
-        let fresh: HashSet<Uuid> =
-            ids.filter(|row| self.journal.state(*row, &attempt) != RowState::InDoubt).collect();
+        let fresh: HashSet<Uuid> = ids
+            .filter(|row| self.journal.state(*row, &attempt, self.key_retention) != RowState::InDoubt)
+            .collect();
         self.record(vec![JournalEntry::Sending { attempt, rows: fresh.iter().copied().collect() }])?;
 
         let results = match batch::send(&self.client, rows, self.allow_unregistered).await {

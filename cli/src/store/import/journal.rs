@@ -1,19 +1,17 @@
 //! The journal of an import: a file of JSON lines that says which rows the hub has accepted.
 //!
 //! A row is recorded before it is sent, and again with its result. In between it is in doubt, and only its idempotency key keeps
-//! a second request from storing it twice. The hub forgets keys after 24 hours, and keeps them apart by caller.
+//! a second request from storing it twice. The hub forgets keys after their retention, and keeps them apart by caller.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-/// An hour less than the hub keeps a key.
-const KEY_LIFETIME_S: u64 = 23 * 3600;
 
 /// When and by whom a request is sent.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -85,9 +83,13 @@ impl Journal {
     }
 
     /// The state of `row` for a request that is sent `now`.
-    pub(super) fn state(&self, row: Uuid, now: &SendAttempt) -> RowState {
+    pub(super) fn state(&self, row: Uuid, now: &SendAttempt, key_retention: Duration) -> RowState {
+        // An hour less by default, and at least the time that a request may take.
+        let retention = key_retention.as_secs();
+        let safe_seconds = retention.saturating_sub((retention / 24).max(60));
+
         let is_recognised = |first: &SendAttempt| {
-            first.caller == now.caller && first.unix_seconds.abs_diff(now.unix_seconds) < KEY_LIFETIME_S
+            first.caller == now.caller && first.unix_seconds.abs_diff(now.unix_seconds) < safe_seconds
         };
         match self.in_doubt.get(&row) {
             Some(first) if is_recognised(first) => RowState::InDoubt,
@@ -168,6 +170,8 @@ fn open_durably(path: &Path) -> std::io::Result<File> {
 
 #[cfg(test)]
 mod tests {
+    use hub_core::history::DEFAULT_KEY_RETENTION;
+
     use super::*;
 
     const CLUSTER: Uuid = Uuid::from_u128(7);
@@ -187,11 +191,12 @@ mod tests {
     fn a_row_in_doubt_is_unknown_once_the_hub_would_not_recognise_its_key() {
         let folder = tempfile::tempdir().unwrap();
         let mut journal = with_row_in_doubt(&folder.path().join("new/folder/journal"));
-        assert_eq!(journal.state(ROW, &attempt(22, "ada")), RowState::InDoubt);
-        assert_eq!(journal.state(ROW, &attempt(23, "ada")), RowState::Unknown);
-        assert_eq!(journal.state(ROW, &attempt(0, "bo")), RowState::Unknown);
+        assert_eq!(journal.state(ROW, &attempt(22, "ada"), DEFAULT_KEY_RETENTION), RowState::InDoubt);
+        assert_eq!(journal.state(ROW, &attempt(1, "ada"), Duration::from_secs(3_600)), RowState::Unknown);
+        assert_eq!(journal.state(ROW, &attempt(23, "ada"), DEFAULT_KEY_RETENTION), RowState::Unknown);
+        assert_eq!(journal.state(ROW, &attempt(0, "bo"), DEFAULT_KEY_RETENTION), RowState::Unknown);
         journal.append(vec![JournalEntry::Refused { row: ROW }]).unwrap();
-        assert_eq!(journal.state(ROW, &attempt(99, "bo")), RowState::Unsent);
+        assert_eq!(journal.state(ROW, &attempt(99, "bo"), DEFAULT_KEY_RETENTION), RowState::Unsent);
     }
 
     #[test]
@@ -207,11 +212,11 @@ mod tests {
             fs::write(&path, &whole[..length]).unwrap();
             let mut journal = Journal::open(&path, CLUSTER).unwrap();
             let expected = if length + 1 == whole.len() { RowState::Accepted } else { RowState::InDoubt };
-            assert_eq!(journal.state(ROW, &attempt(0, "ada")), expected, "{length}");
+            assert_eq!(journal.state(ROW, &attempt(0, "ada"), DEFAULT_KEY_RETENTION), expected, "{length}");
             journal.append(accepted()).unwrap();
             drop(journal);
             assert_eq!(
-                Journal::open(&path, CLUSTER).unwrap().state(ROW, &attempt(99, "bo")),
+                Journal::open(&path, CLUSTER).unwrap().state(ROW, &attempt(99, "bo"), DEFAULT_KEY_RETENTION),
                 RowState::Accepted
             );
         }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use hub_core::history::DEFAULT_KEY_RETENTION;
 use hub_core::parse;
 use hub_node::config::file_name;
 use hub_storage::postgres::{LegacyCursor, LegacyDatabase, LegacyError, SetupError};
@@ -89,8 +90,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
     // The importer repeats requests itself, so that its journal knows of every lost response.
     let client = args.client.client()?.once();
+    let (cluster, key_retention) = describe_cluster(&client).await?;
     let mut importer = Importer {
-        journal: open_journal(&args, cluster_id(&client).await?)?,
+        journal: open_journal(&args, cluster)?,
+        key_retention,
         client,
         caller: args.client.token()?.as_ref().and_then(token::subject),
         allow_unregistered: args.allow_unregistered,
@@ -118,13 +121,24 @@ async fn import_all(mut cursor: LegacyCursor, importer: &mut Importer) -> Result
     Ok(())
 }
 
-async fn cluster_id(client: &Client) -> Result<Uuid, Failure> {
+/// The cluster's id, and how long it remembers an idempotency key.
+async fn describe_cluster(client: &Client) -> Result<(Uuid, Duration), Failure> {
     #[derive(Deserialize)]
     struct Cluster {
         cluster_id: Option<Uuid>,
+        store: Option<Store>,
     }
+    #[derive(Deserialize)]
+    struct Store {
+        key_retention_seconds: u64,
+    }
+
     let cluster: Cluster = client.send(Call::get("/api/v1/cluster")).await?.json()?;
-    cluster.cluster_id.context("the cluster has not formed yet").map_err(Failure::failed)
+    let id = cluster.cluster_id.context("the cluster has not formed yet").map_err(Failure::failed)?;
+    Ok((
+        id,
+        cluster.store.map_or(DEFAULT_KEY_RETENTION, |store| Duration::from_secs(store.key_retention_seconds)),
+    ))
 }
 
 fn open_journal(args: &Args, cluster: Uuid) -> Result<Journal, Failure> {

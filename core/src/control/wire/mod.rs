@@ -87,3 +87,4 @@ pub(super) const KIND_SNAPSHOT_SUBSCRIPTION: Kind = 92;
 pub(super) const KIND_SNAPSHOT_SAGA: Kind = 93;
 pub(super) const KIND_SNAPSHOT_SCHEDULE: Kind = 94;
 pub(super) const KIND_SNAPSHOT_FIRING: Kind = 95;
+pub(super) const KIND_SNAPSHOT_HISTORY_LIMIT: Kind = 96;

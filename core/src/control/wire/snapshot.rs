@@ -16,9 +16,10 @@ use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
     KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FIRING,
-    KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS,
-    KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SAGA,
-    KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER,
+    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD,
+    KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION,
+    KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
 use crate::breaker::{Config, Record};
@@ -250,6 +251,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
         };
         part.write(nil, &mut out);
     }
+    if state.limits_history_by_default {
+        Envelope::required(KIND_SNAPSHOT_HISTORY_LIMIT, 1, &true).write(nil, &mut out);
+    }
     for one in state.jobs.all().values() {
         job::snapshot_part(one).write(nil, &mut out);
     }
@@ -356,6 +360,7 @@ fn decode_part(
             state.formats =
                 Formats::from_number(number).ok_or(CodecError::Unknown { kind: envelope.kind, version })?;
         }
+        (KIND_SNAPSHOT_HISTORY_LIMIT, 1) => state.limits_history_by_default = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_JOB, 1) => state.jobs.put(decode_body::<JobV1>(&envelope.body)?.into()),
         (KIND_SNAPSHOT_JOB, 2) => state.jobs.put(job::decode_part_v2(&envelope.body)?),
         (KIND_SNAPSHOT_ORIGINS, 1) => {

@@ -11,8 +11,9 @@ use hub_core::control::{Command, Refusal, Reply, State};
 use hub_core::id::NodeId;
 use hub_core::port::{
     Check, Clock, ClusterControl, ClusterError, ClusterStatus, Group, IdSource, NodeStatus, QuorumCheck,
-    Readiness, Replicator, Role, Submitted, Trouble,
+    Readiness, Replicator, Role, StoreStatus, Submitted, Trouble,
 };
+use hub_core::reloadable::Reloadable;
 use tokio::sync::watch;
 
 use super::handles::{GroupHandle, GroupHandles};
@@ -78,6 +79,8 @@ pub struct ControlPortParts {
     pub ids: Arc<dyn IdSource>,
     /// The checks of the message store, and of the other parts beside the groups.
     pub store: StoreChecks,
+    /// The last measurement of the built-in store.
+    pub store_status: Reloadable<Option<StoreStatus>>,
     /// Why this node accepts no writes, if another cluster has claimed its place.
     pub claimed: watch::Receiver<Option<Arc<str>>>,
 }
@@ -180,6 +183,7 @@ impl ControlPort {
             messages,
             control,
             formats: state.formats,
+            store: *self.parts.store_status.get(),
             restore_hold: state.restore_hold,
         }
     }

@@ -110,6 +110,7 @@ mod tests {
             nodes: voters.iter().chain(learners).map(node).collect(),
             formats: Formats::default(),
             restore_hold: None,
+            store: None,
         }
     }
 

@@ -6,7 +6,7 @@ use hub_core::control::RestoreHold;
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
-use hub_core::port::{Check, CheckStatus, GroupStatus, Readiness};
+use hub_core::port::{CatchUp, Check, CheckStatus, GroupStatus, Readiness};
 
 /// A node that is this many entries behind no longer counts as caught up.
 const MAX_LAG: u64 = 50_000;
@@ -64,6 +64,7 @@ pub fn readiness(facts: &ReadinessFacts) -> Readiness {
     let mut checks: Vec<Check> = claimed.collect();
     checks.push(check("control", control_check(&facts.control, facts.is_member)));
     checks.extend(facts.messages.as_ref().map(|group| check("messages", messages_check(group))));
+    checks.extend(replication_check(facts));
     checks.extend(facts.store.iter().cloned());
     checks.push(check("clock", clock_check(facts.clock_offset)));
     checks.push(check("drain", drain_check(facts.draining)));
@@ -156,6 +157,19 @@ fn messages_check(facts: &GroupFacts) -> (CheckStatus, String) {
     } else {
         (CheckStatus::Ok, leader_detail(&facts.status))
     }
+}
+
+/// On a leader: the followers that do not catch up. This node itself works.
+fn replication_check(facts: &ReadinessFacts) -> Option<Check> {
+    let mut causes = Vec::new();
+    for (name, group) in [("control", Some(&facts.control)), ("messages", facts.messages.as_ref())] {
+        for CatchUp { node, error, .. } in group.iter().flat_map(|group| &group.status.catching_up) {
+            causes.extend(
+                error.as_ref().map(|error| format!("node {node} does not catch up in {name}: {error}")),
+            );
+        }
+    }
+    (!causes.is_empty()).then(|| check(Check::REPLICATION, (CheckStatus::Degraded, causes.join("; "))))
 }
 
 /// The embedded store's check of the disk.

@@ -233,6 +233,7 @@ async fn fixture_over(
         peers: Arc::new(FakePeers(live, Arc::clone(&answering))),
         clock,
         ids: Arc::new(Ids::new()),
+        store_status: None.into(),
         store,
         claimed: watch::channel(None).1,
     });

@@ -20,6 +20,7 @@ use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog::Counters;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease, TargetKey, UNREPORTED_ERROR};
 use crate::sqlite::table::messages::RowUpdate;
+use crate::sqlite::table::retention::Retention;
 use crate::sqlite::write_connection::WriteConnection;
 
 /// Decreases a counter. A counter that is too low is a bug, but it must not wrap around and refuse everything.
@@ -43,6 +44,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
     /// Whether this process has marked the database as holding data of version 0.3.
     pub(in crate::sqlite) is_marked_v0_3: bool,
+    /// `None` until the database has the tables of version 0.4.
+    pub(in crate::sqlite) retention: Option<Retention>,
 }
 
 /// How an open message ends.
@@ -146,6 +149,7 @@ impl Applier<'_> {
         }
         cached.update = Some(update);
         self.effects.ended.push(id);
+        self.effects.ended_bytes += delivery.bytes;
         self.touched_keys.extend(delivery.position.map(|position| (delivery.target.clone(), position.key)));
         let claimed = u64::from(delivery.lease.is_some());
         if delivery.lease.is_none() {

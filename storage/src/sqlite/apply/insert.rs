@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, DeadReason};
+use hub_core::id::MessageId;
 use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits};
 use hub_core::time::Timestamp;
@@ -13,7 +14,7 @@ use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
-use crate::sqlite::table::idempotency::{KEY_LIFETIME, KeyRow, scoped_key};
+use crate::sqlite::table::idempotency::{KeyRow, scoped_key};
 use crate::sqlite::table::messages::{MessageState, RowUpdate};
 
 /// The load of the earlier messages in a batch.
@@ -44,17 +45,29 @@ impl Applier<'_> {
         } else {
             insert.limits.for_sender(insert.extra_headroom)
         };
+
+        let trimmed = self.find_trimmed(&insert).await?;
         Ok(insert
             .items
             .into_iter()
-            .map(|item| self.insert_one(item, &limits, insert.dead_letter_if_full))
+            .map(|item| self.insert_one(item, &limits, insert.dead_letter_if_full, &trimmed))
             .collect())
     }
 
-    fn insert_one(&mut self, item: Item, limits: &BacklogLimits, dead_letter_if_full: bool) -> AcceptResult {
-        let result = self.check_duplicate(&item.message);
-        let result = result
-            .or_else(|| self.check_backlog_limits(&item.message, limits, PendingLoad::default()).map(Err));
+    fn insert_one(
+        &mut self,
+        item: Item,
+        limits: &BacklogLimits,
+        dead_letter_if_full: bool,
+        trimmed: &HashSet<MessageId>,
+    ) -> AcceptResult {
+        let message = &item.message;
+        let result = self
+            .check_duplicate(message)
+            .or_else(|| {
+                trimmed.contains(&message.id).then(|| Ok(accepted(message, message.created_at, false)))
+            })
+            .or_else(|| self.check_backlog_limits(message, limits, PendingLoad::default()).map(Err));
         match result {
             None => {
                 self.effects.record_inserted(self.node, &item);
@@ -123,7 +136,7 @@ impl Applier<'_> {
         }
         let key = message.idempotency.as_ref()?;
         let row = self.set.keys.get(&scoped_key(key))?;
-        if self.clock().since(row.stored_at) >= KEY_LIFETIME {
+        if self.clock().since(row.stored_at) >= self.retention().keys {
             return None;
         }
         if row.fingerprint != key.fingerprint {

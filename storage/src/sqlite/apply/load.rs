@@ -81,6 +81,8 @@ impl ReadSet {
                 Command::Claim(_)
                 | Command::Take { .. }
                 | Command::Sweep(_)
+                | Command::TrimHistory(_)
+                | Command::SetKeyRetention(_)
                 | Command::Audit(_)
                 | Command::PruneAudit(_)
                 | Command::Archive(_)

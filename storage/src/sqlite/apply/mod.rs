@@ -11,6 +11,7 @@ mod load;
 mod operator;
 mod order;
 mod overlay;
+mod retention;
 mod scan;
 mod sweep;
 mod working_set;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
-use hub_core::port::{Claimed, Entry};
+use hub_core::port::{Claimed, Entry, SweepReport};
 use hub_core::time::Timestamp;
 
 use self::applier::Applier;
@@ -49,6 +50,8 @@ pub(super) struct Effects {
     pub(super) next_due: Option<Timestamp>,
     /// Messages that have ended, or became dead letters.
     pub(super) ended: Vec<MessageId>,
+    /// The size of those that were open. Their rows are written again.
+    pub(super) ended_bytes: u64,
     /// The highest term applied.
     pub(super) term: u64,
 }
@@ -154,6 +157,11 @@ pub(super) async fn entries(
                 }
                 Command::Expedite(ids) => {
                     Reply::Settled(ids.into_iter().map(|id| applier.expedite(id)).collect())
+                }
+                Command::TrimHistory(trim) => Reply::Swept(applier.trim_history(trim).await?),
+                Command::SetKeyRetention(keys) => {
+                    applier.set_key_retention(keys).await?;
+                    Reply::Swept(SweepReport::default())
                 }
                 Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });

@@ -7,14 +7,14 @@ use hub_core::id::MessageId;
 use hub_core::message::{Status, Transition};
 use hub_core::port::SweepReport;
 use hub_core::time::Timestamp;
+use sqlx::sqlite::SqliteRow;
 
 use super::applier::{Applier, FinalState, decrease};
 use crate::sqlite::bulk::BulkStatement;
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries;
-use crate::sqlite::table::idempotency::KEY_LIFETIME;
+use crate::sqlite::table::{deliveries, tombstones};
 
 static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
     format!(
@@ -60,7 +60,16 @@ impl Applier<'_> {
         self.flush().await?;
         let pruned = self.prune(clock.minus(sweep.retention), sweep.limit).await?;
         report.pruned = u64::try_from(pruned).unwrap_or(u64::MAX);
-        let keys = self.prune_keys(clock.minus(KEY_LIFETIME), sweep.limit).await?;
+        let keys = self.prune_keys(clock.minus(self.retention().keys), sweep.limit).await?;
+        if self.machine.retention.is_some() {
+            tombstones::prune(
+                self.connection.transaction().await?.sql(),
+                clock.minus(sweep.retention),
+                sweep.limit,
+            )
+            .await?;
+        }
+
         let full = |count: usize| u32::try_from(count).unwrap_or(u32::MAX) >= sweep.limit;
         let counts = [expired_leases, ended.len(), held, pruned, keys];
         report.more = sweep.limit > 0 && counts.into_iter().any(full);
@@ -99,8 +108,13 @@ impl Applier<'_> {
             .fetch_all(self.connection.lock().await?.sql())
             .await
             .map_err(DbError::sql("looking for old messages"))?;
+        self.delete_rows(&rows).await
+    }
+
+    /// Deletes the messages whose `seq` and `id` a query has selected, and returns their number.
+    pub(super) async fn delete_rows(&mut self, rows: &[SqliteRow]) -> Result<usize, DbError> {
         let mut old = Vec::with_capacity(rows.len());
-        for row in &rows {
+        for row in rows {
             let seq: i64 = column::get(row, "seq")?;
             old.push((seq, column::message_id(row, "id")?));
         }

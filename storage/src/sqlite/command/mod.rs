@@ -34,6 +34,8 @@ const KIND_DROP_DEAD_LETTERS: Kind = 113;
 const KIND_CLAIM_ONE: Kind = 114;
 const KIND_TAKE: Kind = 115;
 const KIND_ACK: Kind = 116;
+const KIND_TRIM_HISTORY: Kind = 117;
+const KIND_SET_KEY_RETENTION: Kind = 118;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +82,10 @@ pub enum Command {
     Expedite(Vec<MessageId>),
     /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay. Version 0.1 does not know it.
     DropDeadLetters(Vec<MessageId>),
+    /// Delete finished messages before their retention is over. Answers `Swept`. Needs the formats of version 0.4.
+    TrimHistory(TrimHistory),
+    /// Set how long idempotency keys are remembered. Answers `Swept`. Needs the formats of version 0.4.
+    SetKeyRetention(Duration),
 }
 
 impl Command {
@@ -225,6 +231,19 @@ pub struct Sweep {
     pub marks_unreleased: bool,
 }
 
+/// The messages that the leader has chosen for the byte limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrimHistory {
+    /// The messages. One that has not finished stays.
+    pub messages: Vec<MessageId>,
+    /// Those of them that leave a tombstone.
+    pub tombstones: Vec<MessageId>,
+    /// None of them was created or has finished after this time.
+    pub until: Timestamp,
+    /// As in [`Sweep`]: how long tombstones are kept.
+    pub retention: Duration,
+}
+
 impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
@@ -270,6 +289,12 @@ impl codec::Command for Command {
             Self::PruneArchive(old) => {
                 Envelope::required(KIND_PRUNE_ARCHIVE, 1, &wire::PruneArchiveV1::of(*old))
             }
+            Self::TrimHistory(trim) => {
+                Envelope::required(KIND_TRIM_HISTORY, 1, &wire::TrimHistoryV1::of(trim))
+            }
+            Self::SetKeyRetention(keys) => {
+                Envelope::required(KIND_SET_KEY_RETENTION, 1, &wire::millis(*keys))
+            }
             Self::MakeDue(ids) => Envelope::required(KIND_EXPEDITE, 1, &wire::IdsV1::of(ids)),
             Self::Expedite(ids) => Envelope::required(KIND_EXPEDITE, 2, &wire::IdsV1::of(ids)),
             Self::DropDeadLetters(ids) => {
@@ -306,6 +331,10 @@ impl codec::Command for Command {
             (KIND_EXPEDITE, 1) => Self::MakeDue(wire::decode_ids(body)?),
             (KIND_EXPEDITE, 2) => Self::Expedite(wire::decode_ids(body)?),
             (KIND_DROP_DEAD_LETTERS, 1) => Self::DropDeadLetters(wire::decode_ids(body)?),
+            (KIND_TRIM_HISTORY, 1) => Self::TrimHistory(wire::decode_trim_history(body)?),
+            (KIND_SET_KEY_RETENTION, 1) => {
+                Self::SetKeyRetention(Duration::from_millis(codec::decode_body(body)?))
+            }
             _ => return envelope.unknown(),
         }))
     }
@@ -322,7 +351,9 @@ impl codec::Command for Command {
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),
             Self::Archive(ended) => ended.iter().map(ArchiveEntry::size).sum(),
             Self::MakeDue(ids) | Self::Expedite(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
+            Self::TrimHistory(trim) => 64 + 16 * (trim.messages.len() + trim.tombstones.len()),
             Self::Cancel(_)
+            | Self::SetKeyRetention(_)
             | Self::ClaimOne(_)
             | Self::Replay(_)
             | Self::Discard(_)

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::{
     ArchiveEntry, ClaimDue, ClaimOne, Command, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep,
+    TrimHistory,
 };
 
 type Text = Arc<str>;
@@ -169,7 +170,7 @@ pub(super) struct SweepV1<S> {
     unregistered: Vec<S>,
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -833,11 +834,43 @@ impl IdsV1 {
     pub(super) fn of(messages: &[MessageId]) -> Self {
         Self { ids: messages.iter().map(|id| id.0.into_bytes()).collect() }
     }
+
+    fn into_ids(self) -> Vec<MessageId> {
+        self.ids.into_iter().map(|id| MessageId(Uuid::from_bytes(id))).collect()
+    }
 }
 
 pub(super) fn decode_ids(bytes: &[u8]) -> Result<Vec<MessageId>, CodecError> {
-    let IdsV1 { ids } = decode_body(bytes)?;
-    Ok(ids.into_iter().map(|id| MessageId(Uuid::from_bytes(id))).collect())
+    decode_body(bytes).map(IdsV1::into_ids)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct TrimHistoryV1 {
+    messages: IdsV1,
+    tombstones: IdsV1,
+    until: i64,
+    retention_ms: u64,
+}
+
+impl TrimHistoryV1 {
+    pub(super) fn of(trim: &TrimHistory) -> Self {
+        Self {
+            messages: IdsV1::of(&trim.messages),
+            tombstones: IdsV1::of(&trim.tombstones),
+            until: trim.until.as_millis(),
+            retention_ms: millis(trim.retention),
+        }
+    }
+}
+
+pub(super) fn decode_trim_history(bytes: &[u8]) -> Result<TrimHistory, CodecError> {
+    let wire: TrimHistoryV1 = decode_body(bytes)?;
+    Ok(TrimHistory {
+        messages: wire.messages.into_ids(),
+        tombstones: wire.tombstones.into_ids(),
+        until: Timestamp::from_millis(wire.until),
+        retention: Duration::from_millis(wire.retention_ms),
+    })
 }
 
 #[derive(Serialize, Deserialize)]

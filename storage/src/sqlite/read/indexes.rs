@@ -3,10 +3,12 @@
 
 use std::sync::LazyLock;
 
-use sqlx::Sqlite;
+use sqlx::{Sqlite, SqliteConnection};
+use tokio::sync::watch;
 
 use super::Reader;
 use super::scrub::{SELECT_MESSAGE_BY_SEQ, STEP_DELAY};
+use crate::sqlite::database;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::{deliveries, messages};
 
@@ -233,7 +235,25 @@ impl Reader {
     /// Rebuilds an index from its table. Writes wait until this is done.
     pub(in crate::sqlite) async fn rebuild(&self, index: &Index) -> Result<(), DbError> {
         let (_paused, mut connection) = self.exclusive_connection().await?;
-        let rebuilt = sqlx::query(index.rebuild).execute(&mut connection).await;
+        self.reindex(&mut connection, index.rebuild).await
+    }
+
+    /// Whether an index of a large database is being rebuilt. This node applies nothing meanwhile, so it should neither lead nor
+    /// take traffic.
+    #[must_use]
+    pub fn is_rebuilding(&self) -> watch::Receiver<bool> {
+        self.is_rebuilding.subscribe()
+    }
+
+    /// Runs a `REINDEX` on the exclusive connection.
+    pub(super) async fn reindex(
+        &self,
+        connection: &mut SqliteConnection,
+        statement: &'static str,
+    ) -> Result<(), DbError> {
+        self.is_rebuilding.send_replace(database::is_large(self.pool().connect_options().get_filename())?);
+        let rebuilt = sqlx::query(statement).execute(connection).await;
+        self.is_rebuilding.send_replace(false);
         rebuilt.map(drop).map_err(DbError::sql("rebuilding an index"))
     }
 

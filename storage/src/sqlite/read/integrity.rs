@@ -1,37 +1,54 @@
-//! Checks every page of a large database, and the rows of open messages, in the background. This is not done at start, where it
-//! could take minutes.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+//! Checks the pages of a large database, and the rows of open messages, in the background. At start, this could take minutes.
+//!
+//! SQLite's own check reads everything in one transaction, which holds back the write-ahead log. So the tables are read in steps,
+//! and that check runs only to confirm what a step has found.
 
 use hub_core::port::{Check, CheckStatus};
 use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{Connection, SqliteConnection};
+use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
 use super::Reader;
+use super::scrub::STEP_DELAY;
 use crate::sqlite::error::DbError;
 use crate::sqlite::{database, repair};
 
-/// Number of database instructions after which to see whether the check is still wanted.
-const CANCEL_CHECK_INSTRUCTIONS: i32 = 10_000;
-
-/// Interrupts the current statement when the check is dropped.
-struct CancelOnDrop(Arc<AtomicBool>);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Relaxed);
-    }
-}
+/// The tables that grow with history and that no other part of the scrub reads whole, each with its last column.
+const OTHER_TABLES: [(&str, &str); 3] =
+    [("attempts", "response"), ("archive", "record"), ("audit", "reason")];
+const V0_4_TABLES: [(&str, &str); 1] = [("tombstones", "trimmed_until")];
 
 impl Reader {
-    /// Reads every page of a database that was too large to check at start. Reports damage to the state machine, which then
-    /// applies nothing more.
+    /// Reads the list of free pages, and the pages of the tables that the rest of the scrub leaves out.
+    pub(in crate::sqlite) async fn scrub_pages(&self) -> Result<(), DbError> {
+        let during = "checking the pages of the database";
+        let mut connection = self.pool().acquire().await.map_err(DbError::sql(during))?;
+        database::run_integrity_check(&mut connection, "PRAGMA quick_check(sqlite_schema)", during).await?;
+        let newer: &[_] = if database::has_v0_4_schema(&mut connection).await? { &V0_4_TABLES } else { &[] };
+        drop(connection);
+
+        for (table, column) in OTHER_TABLES.iter().chain(newer) {
+            let step = format!(
+                "SELECT max(id), count(substr({column}, -1)) FROM (SELECT * FROM {table} WHERE id > ? ORDER BY id LIMIT 1000)"
+            );
+            let mut after = Vec::new();
+            loop {
+                let last = sqlx::query_scalar(AssertSqlSafe(step.as_str()))
+                    .bind(&after)
+                    .fetch_one(&self.pool())
+                    .await;
+                let last: Option<Vec<u8>> = last.map_err(DbError::sql(during))?;
+                let Some(last) = last.filter(|last| *last > after) else { break };
+
+                after = last;
+                tokio::time::sleep(STEP_DELAY).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads every page at once. Reports damage to the state machine, which then applies nothing more.
     pub(in crate::sqlite) async fn check_pages(&self) -> Result<(), DbError> {
         let options = self.pool().connect_options();
-        if !database::is_large(options.get_filename())? {
-            return Ok(());
-        }
         let found = quick_check(&options).await;
         self.report_damage_if_current(&options, found)
     }
@@ -46,9 +63,14 @@ impl Reader {
         self.report_damage_if_current(&pool.connect_options(), found)
     }
 
-    /// The check that names single messages whose copy is damaged; `None` if none is known.
+    /// The check that names damage that this node repairs; `None` if none is known.
     #[must_use]
     pub fn damage_check(&self) -> Option<Check> {
+        if *self.is_rebuilding.borrow() {
+            let detail = "this node rebuilds a damaged index, and takes traffic again afterwards".to_owned();
+            return Some(Check { name: "damage", status: CheckStatus::Failing, detail });
+        }
+
         let damaged = self.damaged().all();
         let which = match damaged.as_slice() {
             [] => return None,
@@ -76,12 +98,6 @@ impl Reader {
 async fn quick_check(options: &SqliteConnectOptions) -> Result<(), DbError> {
     let during = "checking the whole database";
     let mut connection = SqliteConnection::connect_with(options).await.map_err(DbError::sql(during))?;
-    let guard = CancelOnDrop(Arc::new(AtomicBool::new(true)));
-    let keep_running = Arc::clone(&guard.0);
-    connection
-        .lock_handle()
-        .await
-        .map_err(DbError::sql(during))?
-        .set_progress_handler(CANCEL_CHECK_INSTRUCTIONS, move || keep_running.load(Ordering::Relaxed));
+    let _interrupt = database::interrupt_on_drop(&mut connection).await?;
     database::run_integrity_check(&mut connection, "PRAGMA quick_check(3)", during).await
 }

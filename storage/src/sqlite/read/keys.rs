@@ -73,8 +73,7 @@ impl Reader {
         let during = "rebuilding the index of idempotency keys";
         tracing::error!("the index of idempotency keys has lost entries and is being rebuilt");
         let (_paused, mut connection) = self.exclusive_connection().await?;
-        let rebuilt = sqlx::query("REINDEX idempotency_age").execute(&mut connection).await;
-        rebuilt.map_err(DbError::sql(during))?;
+        self.reindex(&mut connection, "REINDEX idempotency_age").await?;
         for ((caller, key), stored_at) in missing {
             let time = sqlx::query(UPDATE_STORED_AT)
                 .bind(caller.as_str())

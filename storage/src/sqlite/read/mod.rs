@@ -4,6 +4,7 @@ mod audit;
 mod counts;
 mod dead_letters;
 mod held;
+mod history;
 mod indexes;
 mod integrity;
 mod keys;
@@ -19,18 +20,22 @@ use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Message, QueueStats, Record, Summary};
+use hub_core::port::SnapshotReader;
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
 use sqlx::sqlite::{SqlitePool, SqlitePoolOptions};
 use sqlx::{ConnectOptions, SqliteConnection};
-use tokio::sync::SetOnce;
+use tokio::sync::{Notify, SetOnce, watch};
 
+use super::backup::{self, NeededHistory};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::record::with_attempts;
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
 use super::{database, record};
+
+pub use history::{FinishedMessage, HistoryBatch, HistoryCursor, Usage};
 
 /// Reads the database; cheap to clone.
 #[derive(Clone)]
@@ -44,6 +49,9 @@ pub struct Reader {
     free_bytes: FreeBytes,
     /// Individual damaged messages.
     damaged: DamagedMessages,
+    /// Notified when a snapshot has replaced the database.
+    replaced: Arc<Notify>,
+    is_rebuilding: watch::Sender<bool>,
 }
 
 fn pool(path: &Path, connections: u32) -> SqlitePool {
@@ -66,7 +74,16 @@ impl Reader {
             None => Default::default(),
         };
         let pool = Arc::new(RwLock::new(pool(path, connections)));
-        Self { pool, connections, writer, damage: Arc::default(), free_bytes, damaged }
+        Self {
+            pool,
+            connections,
+            writer,
+            damage: Arc::default(),
+            free_bytes,
+            damaged,
+            replaced: Arc::default(),
+            is_rebuilding: watch::Sender::new(false),
+        }
     }
 
     /// The newest time of any applied entry. Durations count in it, so it stands still while a leader's time is behind it.
@@ -135,7 +152,7 @@ impl Reader {
     }
 
     /// Returns some free pages of the database file to the file system, if there are more than new data needs. Commits do the
-    /// same, but a node may have nothing to commit.
+    /// same, but slowly, and a node may have nothing to commit.
     pub(super) async fn shrink(&self) -> Result<(), DbError> {
         match &self.writer {
             Some(writer) if self.free_bytes.exceeds_reserve() => writer.shrink().await,
@@ -169,7 +186,26 @@ impl Reader {
             let mut current = self.pool.write();
             std::mem::replace(&mut *current, fresh)
         };
+        self.replaced.notify_one();
         old.close().await;
+    }
+
+    /// Waits until a snapshot has replaced the database. For one caller.
+    pub(super) async fn replaced(&self) {
+        self.replaced.notified().await;
+    }
+
+    /// Copies everything applied before this call into `dir`, for a backup: with all history, or `only` with the needed part.
+    ///
+    /// # Errors
+    /// The database cannot be read, or the copy cannot be written.
+    pub async fn copy(
+        &self,
+        dir: &Path,
+        only: Option<NeededHistory>,
+    ) -> Result<Arc<dyn SnapshotReader>, DbError> {
+        let options = self.up_to_date_pool().await?.connect_options();
+        backup::copy(options.get_filename(), dir, only).await
     }
 
     /// Whether a message for the target may wait and is not claimed. Reads nothing from the disk.
@@ -189,7 +225,7 @@ impl Reader {
     }
 
     /// The database with everything applied before this call.
-    async fn up_to_date_pool(&self) -> Result<SqlitePool, DbError> {
+    pub(super) async fn up_to_date_pool(&self) -> Result<SqlitePool, DbError> {
         if let Some(writer) = &self.writer {
             writer.make_visible().await?;
         }

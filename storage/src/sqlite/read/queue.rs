@@ -134,7 +134,6 @@ impl Reader {
         &self,
         now: Timestamp,
         retention: Duration,
-        key_lifetime: Duration,
         limit: u32,
     ) -> Result<SweepPreview, DbError> {
         let during = "looking for messages to sweep";
@@ -142,7 +141,7 @@ impl Reader {
         let row = sqlx::query(ANY_WORK)
             .bind(now.as_millis())
             .bind(now.minus(retention).as_millis())
-            .bind(now.minus(key_lifetime).as_millis())
+            .bind(now.minus(self.retention().await.keys).as_millis())
             .fetch_one(&pool)
             .await
             .map_err(DbError::sql(during))?;

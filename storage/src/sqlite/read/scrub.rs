@@ -20,9 +20,9 @@ use crate::sqlite::table::messages::{self, checksum, read_unchecked, readable_id
 /// Delay between two steps of the damage check, so that other reads can proceed. Large messages prolong it (20 MB/s).
 pub(super) const STEP_DELAY: Duration = Duration::from_millis(20);
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(50);
-/// Selects the next 50 messages to check, with the sizes of their contents.
+/// Selects the next 500 messages to check, with the sizes of their contents.
 const SELECT_SCRUB_BATCH: &str = "SELECT m.id AS id, m.seq AS seq, octet_length(m.content) AS size FROM messages m \
-     WHERE m.seq > ? ORDER BY m.seq LIMIT 50";
+     WHERE m.seq > ? ORDER BY m.seq LIMIT 500";
 /// Approximate maximum size of the messages that one step reads, in bytes. A step always has room for one message.
 const MAX_STEP_BYTES: u64 = 4 << 20;
 
@@ -74,8 +74,7 @@ impl Reader {
         if let Err(DbError::Corrupt(reason)) = overwrite(&mut connection, replica).await {
             // An index still refers to the row as it was before the damage.
             tracing::warn!(%reason, "rebuilding the indexes of the messages");
-            let rebuilt = sqlx::query("REINDEX messages").execute(&mut connection).await;
-            rebuilt.map_err(DbError::sql("rewriting a message"))?;
+            self.reindex(&mut connection, "REINDEX messages").await?;
             overwrite(&mut connection, replica).await?;
         }
         drop(paused);
@@ -101,7 +100,7 @@ impl Reader {
         let Some(id) = find_original_id(message, stored) else { return Ok(()) };
         let (_paused, mut connection) = self.exclusive_connection().await?;
         // An index may have either id, and the update must find the entries that it replaces.
-        sqlx::query("REINDEX messages").execute(&mut connection).await.map_err(DbError::sql(during))?;
+        self.reindex(&mut connection, "REINDEX messages").await?;
         let update = sqlx::query("UPDATE messages SET id = ? WHERE seq = ? AND id = ?");
         let update = update.bind(blob(id)).bind(seq).bind(blob(wrong));
         update.execute(&mut connection).await.map_err(DbError::sql(during))?;

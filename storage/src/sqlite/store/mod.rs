@@ -4,6 +4,7 @@ mod audit;
 mod consumers;
 mod disk;
 mod expedite;
+mod history;
 mod queue;
 mod scrub;
 mod service;
@@ -31,7 +32,6 @@ use hub_core::reloadable::Reloadable;
 use super::command::{Command, Insert, Item, Reply, Sweep};
 use super::feed::Feed;
 use super::read::Reader;
-use super::table::idempotency::KEY_LIFETIME;
 
 pub use disk::{DiskGuard, DiskLimit};
 pub use service::StoreService;
@@ -180,7 +180,8 @@ impl MessageStore for Store {
     ) -> Result<Vec<KeyUse>, StoreError> {
         let ports = &self.inner.ports;
         ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
-        let since = ports.clock.now().minus(KEY_LIFETIME.saturating_sub(KEY_EXPIRY_MARGIN));
+        let retention = ports.reader.retention().await.keys;
+        let since = ports.clock.now().minus(retention.saturating_sub(KEY_EXPIRY_MARGIN));
         Ok(ports.reader.repeats(keys, since).await?)
     }
 
@@ -272,7 +273,7 @@ impl MessageStore for Store {
     ) -> Result<SweepReport, StoreError> {
         let Some(term) = self.inner.leader_term() else { return Ok(SweepReport::default()) };
         let now = self.inner.ports.clock.now();
-        let preview = self.inner.ports.reader.preview_sweep(now, retention, KEY_LIFETIME, limit).await?;
+        let preview = self.inner.ports.reader.preview_sweep(now, retention, limit).await?;
         if !preview.has_work {
             return Ok(SweepReport { next: preview.next, ..SweepReport::default() });
         }

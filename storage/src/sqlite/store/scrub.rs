@@ -1,9 +1,10 @@
-//! Repairs isolated damage in the background. The search runs soon after the start and then once a day. Indexes that have
-//! lost entries are rebuilt from their tables. A damaged message is fetched from another node. A damaged row of an open
-//! message stops the node.
+//! Repairs isolated damage in the background. The search runs soon after the start or a snapshot, and then once a day.
+//! Indexes that have lost entries are rebuilt from their tables. A damaged message is fetched from another node.
+//! A damaged page, or a damaged row of an open message, stops the node.
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use hub_core::id::MessageId;
 use tokio_util::sync::CancellationToken;
 
@@ -25,10 +26,10 @@ pub(super) async fn run(inner: &Inner, stop: &CancellationToken) {
     let reader = &inner.ports.reader;
     let work = async {
         loop {
-            if let Err(error) = scrub(reader).await {
-                tracing::error!(error = %error, "cannot search the message database for damage");
+            tokio::select! {
+                () = reader.replaced() => {}
+                () = search(reader).then(|()| tokio::time::sleep(SCRUB_INTERVAL)) => {}
             }
-            tokio::time::sleep(SCRUB_INTERVAL).await;
         }
     };
     let messages = async {
@@ -64,6 +65,18 @@ async fn repair_message(inner: &Inner, id: MessageId) {
     inner.resume_postponed(id, inner.ports.clock.instant() + RESUME_TIMEOUT).await;
 }
 
+async fn search(reader: &Reader) {
+    let Err(error) = scrub(reader).await else { return };
+    tracing::error!(%error, "cannot search the message database for damage");
+
+    if matches!(error, DbError::Corrupt(_))
+        && reader.damage().is_none()
+        && let Err(error) = reader.check_pages().await
+    {
+        tracing::error!(%error, "the check of the whole message database has failed");
+    }
+}
+
 async fn scrub(reader: &Reader) -> Result<(), DbError> {
     reader.check_deliveries().await?;
     reader.scrub_keys().await?;
@@ -74,5 +87,6 @@ async fn scrub(reader: &Reader) -> Result<(), DbError> {
         );
         reader.rebuild(index).await?;
     }
-    reader.scrub_messages().await
+    reader.scrub_messages().await?;
+    reader.scrub_pages().await
 }

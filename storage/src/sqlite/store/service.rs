@@ -1,5 +1,5 @@
 //! The background part of the store: turns leadership into signals, measures queues, releases unused claims, repairs damage, and
-//! makes the database file smaller when the disk is low.
+//! makes the database file smaller.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between two steps that make the database file smaller, and the backoff after a step that failed.
 const SHRINK_INTERVAL: Duration = Duration::from_millis(250);
 const SHRINK_BACKOFF: Duration = Duration::from_secs(10);
+/// New messages soon use this much free space in the file again.
+const MAX_FREE_BYTES: u64 = 128 << 20;
 
 /// The background service of the store.
 pub struct StoreService {
@@ -46,23 +48,11 @@ impl StoreService {
         tokio::join!(
             watch_leadership(&inner, &stop),
             release_unused_claims(&inner, &stop),
-            check_pages(&inner, &stop),
             measure_queues(&inner, &stop),
             shrink(&inner, &stop),
             scrub::run(&inner, &stop)
         );
         release(&inner, inner.ports.feed.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await;
-    }
-}
-
-/// Runs the check that was skipped at start, once.
-async fn check_pages(inner: &Inner, stop: &CancellationToken) {
-    let found = tokio::select! {
-        () = stop.cancelled() => return,
-        found = inner.ports.reader.check_pages() => found,
-    };
-    if let Err(error) = found {
-        tracing::error!(%error, "cannot check the message database");
     }
 }
 
@@ -97,15 +87,18 @@ async fn measure_queues(inner: &Inner, stop: &CancellationToken) {
     }
 }
 
-/// Makes the database file smaller while the disk is low. Commits do that, too, but a node that refuses messages may have nothing
-/// to commit, and would never get room again. Once the disk is nearly full, the node writes nothing at all.
+/// Makes the database file smaller while the disk is low, or much of the file is free. Commits do that, too, but slowly, and a node
+/// that refuses messages may have nothing to commit. Once the disk is nearly full, the node writes nothing at all.
 async fn shrink(inner: &Inner, stop: &CancellationToken) {
     let work = async {
         loop {
             tokio::time::sleep(SHRINK_INTERVAL).await;
-            if inner.headroom().is_ok_and(|headroom| headroom == DiskHeadroom::Low)
-                && let Err(error) = inner.ports.reader.shrink().await
-            {
+            let is_due = inner.headroom().is_ok_and(|headroom| match headroom {
+                DiskHeadroom::Enough => inner.ports.reader.free_bytes().bytes() > MAX_FREE_BYTES,
+                DiskHeadroom::Low => true,
+                DiskHeadroom::Exhausted => false,
+            });
+            if is_due && let Err(error) = inner.ports.reader.shrink().await {
                 tracing::warn!(%error, "cannot make the message database smaller");
                 tokio::time::sleep(SHRINK_BACKOFF).await;
             }

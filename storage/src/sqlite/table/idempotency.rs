@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use hub_core::id::MessageId;
 use hub_core::message::{Fingerprint, IdempotencyKey};
@@ -20,9 +19,6 @@ use crate::sqlite::error::DbError;
 /// In the order of [`bind`]. `twin` is null in rows of earlier versions.
 pub(super) const COLUMNS: &[&str] =
     &["caller", "key", "fingerprint", "message", "accepted_at", "stored_at", "twin"];
-
-/// How long a caller's idempotency key is remembered.
-pub(in crate::sqlite) const KEY_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Size of the second copy: fingerprint, message, both times, and their checksum.
 const TWIN_LEN: usize = 16 + 16 + 8 + 8 + 4;

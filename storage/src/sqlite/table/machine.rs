@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hub_core::port::AppliedMark;
 use sqlx::SqliteConnection;
 
-use super::{assignments, backlog, select_list};
+use super::{assignments, backlog, retention, select_list};
 use crate::sqlite::apply::MachineState;
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column;
@@ -27,7 +27,8 @@ pub(in crate::sqlite) async fn read_state(
     connection: &mut SqliteConnection,
 ) -> Result<(AppliedMark, MachineState), DbError> {
     let (mark, machine) = read_mark(connection).await?;
-    Ok((mark, MachineState { backlog: backlog::load(connection).await?, ..machine }))
+    let retention = retention::read(connection).await?;
+    Ok((mark, MachineState { backlog: backlog::load(connection).await?, retention, ..machine }))
 }
 
 /// Reads the applied mark, and the state without counters.
@@ -68,8 +69,15 @@ pub(in crate::sqlite) async fn write_mark(
     static UPDATE: LazyLock<String> =
         LazyLock::new(|| format!("UPDATE machine SET {}", assignments(COLUMNS)));
     let AppliedMark { index, opaque } = mark;
-    let MachineState { clock, next_seq, late_settles, backlog: _, first_due_bounds: _, is_marked_v0_3: _ } =
-        machine;
+    let MachineState {
+        clock,
+        next_seq,
+        late_settles,
+        backlog: _,
+        first_due_bounds: _,
+        is_marked_v0_3: _,
+        retention: _,
+    } = machine;
     sqlx::query(UPDATE.as_str())
         .bind(index.cast_signed())
         .bind(opaque.to_vec())

@@ -3,6 +3,7 @@
 //! Its columns fall into three groups, and a new one belongs in exactly one of them. A field of [`Message`] goes into
 //! [`MESSAGE_COLUMNS`]. Every statement that inserts, reads, exports or repairs a message then has it.
 
+use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
 
 use hub_core::id::{MessageId, ServiceName};
@@ -13,7 +14,7 @@ use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
 use super::{assignments, select_list};
-use crate::sqlite::bulk::{BulkStatement, Query};
+use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
@@ -431,4 +432,17 @@ impl MessageState {
 /// The id in a row that may be damaged.
 pub(in crate::sqlite) fn readable_id(row: &SqliteRow) -> Option<MessageId> {
     column::message_id(row, "id").ok()
+}
+
+/// Those of the messages that are open, or dead letters.
+pub(in crate::sqlite) async fn unfinished(
+    connection: &mut SqliteConnection,
+    ids: &[MessageId],
+) -> Result<HashSet<MessageId>, DbError> {
+    static SELECT: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let head = "SELECT m.id AS id FROM messages m \
+             WHERE m.status NOT IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.id";
+        BulkStatement::in_list("looking for unfinished messages", head)
+    });
+    SELECT.fetch(connection, ids, bind_id).await?.iter().map(|row| column::message_id(row, "id")).collect()
 }

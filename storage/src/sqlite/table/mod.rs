@@ -3,7 +3,8 @@
 //! Statements take their columns from these lists. A `bind` function binds in the order of its list, and takes its value apart
 //! without `..`, so that a new field does not compile until it is stored. A `read` function reads by name.
 //!
-//! To add a column, write a migration, add the column to the list of its table, and follow the compiler.
+//! To add a column, write a migration, add the column to the list of its table, and follow the compiler. But SQLite reads a whole
+//! `STRICT` table to add a column. So a table that grows with history gets a new table beside it instead.
 //!
 //! Write a limit as `LIMIT +?` in any statement. With a bare parameter, SQLite compiles the statement again for each run.
 
@@ -16,6 +17,8 @@ pub(super) mod held;
 pub(super) mod idempotency;
 pub(super) mod machine;
 pub(super) mod messages;
+pub(super) mod retention;
+pub(super) mod tombstones;
 
 /// `t.a AS a, t.b AS b`, for a `SELECT`.
 pub(super) fn select_list(table: &str, columns: &[&str]) -> String {

@@ -18,7 +18,6 @@ use self::metrics::Metrics;
 use self::moves::MoveRunner;
 use super::driver::{Ports, StepError, retry};
 use super::watcher::Watcher;
-use crate::failpoint;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -85,7 +84,7 @@ impl SagaDriver {
     fn record_changes(&self, before: &State, after: &State) {
         for saga in after.sagas.changed_since(&before.sagas) {
             if saga.ended_at().is_some() {
-                failpoint::hit("saga_ended");
+                hub_failpoint::hit("saga_ended");
                 self.metrics.ended(saga);
             } else if let Some(reason) = saga.stuck_reason() {
                 let step = saga.step().map(|step| step.name.as_str());

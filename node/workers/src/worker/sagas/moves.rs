@@ -11,7 +11,6 @@ use hub_core::reloadable::Reloadable;
 use hub_core::saga::{Instruction, Observation, Outcome, Report, Saga};
 use tokio::sync::Semaphore;
 
-use crate::failpoint;
 use crate::worker::driver::{Ports, RETRY_BACKOFF, StepError};
 use crate::worker::watcher::{Until, Watcher};
 
@@ -61,10 +60,10 @@ impl MoveRunner {
                 }
                 Instruction::Discard => {
                     self.limited(|deadline| store.discard(message, deadline)).await?;
-                    failpoint::hit("saga_discarded");
+                    hub_failpoint::hit("saga_discarded");
                 }
                 Instruction::Report(report) => {
-                    failpoint::hit("saga_observed");
+                    hub_failpoint::hit("saga_observed");
                     return self
                         .ports
                         .propose(Command::Saga(SagaCommand::Advance { id: saga.id, message, report }))
@@ -82,9 +81,9 @@ impl MoveRunner {
             saga.step().and_then(|step| saga.message(ports.clock.now(), ports.max_age(&step.action.target)));
         let message = message
             .ok_or_else(|| StoreError::Corrupt(format!("saga {} has a move without a step", saga.id)))?;
-        failpoint::hit("saga_moved");
+        hub_failpoint::hit("saga_moved");
         let result = self.limited(|deadline| ports.send(message, AcceptMode::Always, deadline)).await?;
-        failpoint::hit("saga_sent");
+        hub_failpoint::hit("saga_sent");
         Ok(match result {
             Ok(_) => (!saga.is_aborting()).then_some(Instruction::AwaitEnd),
             Err(refusal) => Some(Instruction::Report(Report {

@@ -18,7 +18,6 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use self::metrics::Metrics;
 use super::dead_letter_log::{self, DeadLetterEvent};
 use super::driver::{Ports, StepError, retry};
-use crate::failpoint;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// A timer reads the date again after this long, because the date can be corrected meanwhile.
@@ -108,7 +107,7 @@ async fn send(ports: Arc<Ports>, firing: Arc<Firing>, dead: UnboundedSender<Dead
         let message = firing.to_message(ports.clock.now(), ports.max_age(target));
         Ok(ports.send(message, AcceptMode::DeadLetterIfFull, ports.deadline()).await?)
     };
-    failpoint::hit("schedule_fired");
+    hub_failpoint::hit("schedule_fired");
     match retry("send the message of a schedule", store).await {
         Ok(accepted) if accepted.status == Status::DeadLetter => {
             let error = Some(BACKLOG_FULL_ERROR.into());
@@ -125,7 +124,7 @@ async fn send(ports: Arc<Ports>, firing: Arc<Firing>, dead: UnboundedSender<Dead
             tracing::error!(schedule = %firing.schedule, %refusal, "a run of a schedule is lost: correct its message")
         }
     }
-    failpoint::hit("schedule_stored");
+    hub_failpoint::hit("schedule_stored");
     let sent = Command::Schedule(ScheduleCommand::Sent { message: firing.message });
     retry("record that a run is sent", || ports.propose(sent.clone())).await;
 }

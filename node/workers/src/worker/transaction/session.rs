@@ -22,7 +22,6 @@ use uuid::Uuid;
 use super::caller::{BranchTask, ParticipantCaller, STUCK_RETRY_INTERVAL};
 use super::coordinator::Ports;
 use super::lost::DecisionSearch;
-use crate::failpoint;
 
 /// Time limit for a report to the cluster or the store.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -180,7 +179,7 @@ impl<'a> Session<'a> {
                 self.votes.remove(&id);
                 let is_newly_decided = before.is_none_or(|before| before.decision().is_none());
                 if is_newly_decided && !self.first {
-                    failpoint::hit("decided");
+                    hub_failpoint::hit("decided");
                     self.caller.metrics.decided(transaction);
                 }
                 if is_newly_decided && !settled {
@@ -439,7 +438,7 @@ impl<'a> Session<'a> {
             }
             Completion::Settled(transactions, sent) => {
                 self.settling = false;
-                failpoint::hit("settled");
+                hub_failpoint::hit("settled");
                 match sent {
                     Ok(()) => self.steps.extend(transactions.iter().map(|one| DriverStep::Settled(one.id))),
                     Err(_) => self.unsettled.extend(transactions),
@@ -447,7 +446,7 @@ impl<'a> Session<'a> {
             }
             Completion::Archived(ended, sent) => {
                 self.archiving = false;
-                failpoint::hit("archived");
+                hub_failpoint::hit("archived");
                 match sent {
                     Ok(()) => self.evictions.extend(
                         ended.iter().filter_map(|one| Some((one.ended_at()?.plus(RETENTION), one.id))),
@@ -465,13 +464,13 @@ impl<'a> Session<'a> {
         existing.votes.push((branch, vote));
         existing.missing = existing.missing.saturating_sub(1);
         if is_no || existing.missing == 0 {
-            failpoint::hit("voted");
+            hub_failpoint::hit("voted");
             self.steps.push(DriverStep::Voted { id, votes: existing.votes.clone() });
         }
     }
 
     fn on_end(&mut self, id: TransactionId, branch: BranchId, end: Option<BranchEnd>) {
-        failpoint::hit("told");
+        hub_failpoint::hit("told");
         // The branch stays in `sending_decisions` until the cluster has recorded its end. Otherwise, it would be called again.
         let Some(end) = end else { return };
         let transaction = self.seen.get(id).cloned();

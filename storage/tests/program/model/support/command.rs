@@ -1,5 +1,6 @@
 //! Random operations, and the commands they become.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
@@ -8,7 +9,7 @@ use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessa
 use hub_core::port::{BacklogLimits, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-use hub_storage::sqlite::command::{ClaimDue, ClaimOne, HoldDecision, Insert, Item, Sweep};
+use hub_storage::sqlite::command::{ClaimDue, ClaimOne, HoldDecision, Insert, Item, Sweep, TrimHistory};
 use hub_storage::sqlite::{Command, Reply};
 use hub_storage::suite::{TestSlots, plain_message};
 use proptest::prelude::*;
@@ -68,6 +69,8 @@ pub(crate) enum Op {
     Expedite(Vec<u8>),
     /// Deletes dead letters, by number of the message.
     Drop(Vec<u8>),
+    Trim(Vec<u8>),
+    KeyRetention(u64),
 }
 
 fn new() -> impl Strategy<Value = MessageSpec> {
@@ -109,6 +112,8 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (0_u8..3, 1_u8..4, 0_u8..80).prop_map(|(target, count, bytes)| Op::Take(target, count, bytes)),
         2 => prop::collection::vec(0_u8..20, 1..5).prop_map(Op::Ack),
         1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Drop),
+        1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Trim),
+        1 => prop_oneof![Just(1), Just(86_400)].prop_map(Op::KeyRetention),
     ]
 }
 
@@ -220,6 +225,13 @@ impl CommandGenerator {
                 let lease = Duration::from_secs(8);
                 Command::ClaimOne(ClaimOne { owner: NodeId(1), term: 1, message: id(*number), lease })
             }
+            Op::Trim(all) => Command::TrimHistory(TrimHistory {
+                messages: BTreeSet::from_iter(all).into_iter().copied().map(id).collect(),
+                tombstones: Vec::new(),
+                until: Timestamp::EPOCH,
+                retention: Duration::ZERO,
+            }),
+            Op::KeyRetention(seconds) => Command::SetKeyRetention(Duration::from_secs(*seconds)),
             Op::Drop(all) => Command::DropDeadLetters(all.iter().copied().map(id).collect()),
         })
     }

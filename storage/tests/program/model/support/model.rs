@@ -60,6 +60,7 @@ pub(crate) struct Model {
     taken: u64,
     places: u64,
     late: i64,
+    key_retention: Option<i64>,
 }
 
 fn status(word: &str) -> Status {
@@ -173,6 +174,21 @@ impl Model {
                 let row = self.rows.get_mut(&claim.message).filter(|row| row.is_ready() && row.due <= now);
                 Reply::Claimed(row.and_then(|row| row.claim_for(claim.owner.0, now)).into_iter().collect())
             }
+            Command::TrimHistory(trim) => {
+                let before = self.rows.len();
+                self.rows.retain(|id, row| {
+                    !(trim.messages.contains(id)
+                        && ["delivered", "cancelled", "expired", "discarded"].contains(&row.word))
+                });
+                Reply::Swept(SweepReport {
+                    pruned: (before - self.rows.len()) as u64,
+                    ..SweepReport::default()
+                })
+            }
+            Command::SetKeyRetention(retention) => {
+                self.key_retention = Some(retention.as_millis() as i64);
+                Reply::Swept(SweepReport::default())
+            }
             Command::DropDeadLetters(all) => {
                 Reply::Settled(all.iter().map(|id| self.drop_dead_letter(*id)).collect())
             }
@@ -216,7 +232,7 @@ impl Model {
             new.idempotency.as_ref().map(|key| ((key.caller.clone(), key.key.clone()), key.fingerprint.0));
         if let Some((name, body)) = &key
             && let Some((first, id, created, stored)) = self.keys.get(name)
-            && now - stored < DAY
+            && now - stored < self.key_retention.unwrap_or(DAY)
         {
             if first != body {
                 return Err(AcceptRefusal::KeyReused);
@@ -518,7 +534,7 @@ impl Model {
         let mut keys: Vec<_> = self
             .keys
             .iter()
-            .filter(|(_, (_, _, _, stored))| *stored <= now - DAY)
+            .filter(|(_, (_, _, _, stored))| *stored <= now - self.key_retention.unwrap_or(DAY))
             .map(|(name, (_, _, _, stored))| (*stored, name.clone()))
             .collect();
         keys.sort();

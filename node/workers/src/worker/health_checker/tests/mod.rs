@@ -127,6 +127,7 @@ impl ClusterControl for Cluster {
             nodes: (1..=self.0).map(node).collect(),
             formats: hub_core::control::Formats::default(),
             restore_hold: None,
+            store: None,
         }
     }
 

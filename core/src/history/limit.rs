@@ -1,0 +1,118 @@
+//! The size of the database above which history is deleted.
+
+use crate::control::{Formats, State};
+
+/// The most space that is left for the write-ahead log, the end of the Raft log, and what arrives between two checks.
+const MAX_MARGIN: u64 = 512 << 20;
+
+/// The volume of a node's data folder. Neither figure includes the space that has to stay free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// Its size.
+    pub usable_bytes: u64,
+    /// The same without the files that do not belong to the message store.
+    pub available_bytes: u64,
+}
+
+impl Volume {
+    /// Two fifths: a node that gets a snapshot holds two databases for a while, beside its logs.
+    const fn auto_limit(&self) -> u64 {
+        self.usable_bytes / 5 * 2
+    }
+
+    /// The largest database with which the node still accepts messages. `None` if it refuses them even with an empty one,
+    /// so that deleting history does not help.
+    fn capacity(self) -> Option<u64> {
+        (self.available_bytes > 0).then(|| self.available_bytes - MAX_MARGIN.min(self.available_bytes / 4))
+    }
+}
+
+/// The setting `messages.retention_bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HistoryLimit {
+    /// History goes only by its age.
+    Unlimited,
+    /// A share of the smallest volume.
+    Auto,
+    /// A fixed size.
+    Bytes(u64),
+}
+
+impl HistoryLimit {
+    /// The limit that applies in this cluster, with or without a setting.
+    #[must_use]
+    pub fn effective(setting: Option<Self>, state: &State) -> Self {
+        match setting {
+            Some(limit) if state.formats >= Formats::V0_4 => limit,
+            None if state.limits_history_by_default => Self::Auto,
+            _ => Self::Unlimited,
+        }
+    }
+
+    /// The limit for voters with these volumes, as far as they are known. It is never so high that a majority
+    /// would refuse messages first.
+    #[must_use]
+    pub fn resolve(self, volumes: &[Option<Volume>]) -> Option<u64> {
+        let wanted = match self {
+            Self::Unlimited => return None,
+            Self::Auto => volumes.iter().flatten().map(Volume::auto_limit).min()?,
+            Self::Bytes(bytes) => bytes,
+        };
+
+        // The median, so that other files on one node's disk do not cost all nodes their history.
+        let mut capacities: Vec<u64> =
+            volumes.iter().map(|volume| volume.and_then(Volume::capacity).unwrap_or(u64::MAX)).collect();
+        capacities.sort_unstable();
+        Some(wanted.min(*capacities.get(capacities.len() / 2)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    fn volumes<const N: usize>(sizes: [(u64, u64); N]) -> [Option<Volume>; N] {
+        sizes
+            .map(|(usable, available)| Volume {
+                usable_bytes: usable * GIB,
+                available_bytes: available * GIB,
+            })
+            .map(Some)
+    }
+
+    #[test]
+    fn auto_is_two_fifths_of_the_smallest_volume() {
+        assert_eq!(HistoryLimit::Auto.resolve(&volumes([(50, 50), (10, 10), (50, 50)])), Some(4 * GIB));
+    }
+
+    #[test]
+    fn other_files_lower_the_limit_only_if_they_fill_a_majority_of_the_disks() {
+        assert_eq!(HistoryLimit::Auto.resolve(&volumes([(10, 1), (10, 10), (10, 10)])), Some(4 * GIB));
+        assert_eq!(HistoryLimit::Auto.resolve(&volumes([(10, 1), (10, 1), (10, 10)])), Some(768 << 20));
+    }
+
+    #[test]
+    fn a_full_disk_alone_does_not_lower_the_limit_while_the_others_are_unknown() {
+        let [full] = volumes([(10, 1)]);
+        assert_eq!(HistoryLimit::Auto.resolve(&[full, None, None]), Some(4 * GIB));
+    }
+
+    #[test]
+    fn history_stays_if_deleting_all_of_it_would_not_free_the_reserve() {
+        assert_eq!(HistoryLimit::Auto.resolve(&volumes([(10, 0)])), Some(4 * GIB));
+    }
+
+    #[test]
+    fn a_limit_above_the_disk_still_gives_way_to_new_messages() {
+        assert_eq!(HistoryLimit::Bytes(8 * GIB).resolve(&volumes([(10, 10)])), Some(8 * GIB));
+        assert_eq!(HistoryLimit::Bytes(80 * GIB).resolve(&volumes([(10, 10)])), Some(9_728 << 20));
+    }
+
+    #[test]
+    fn nothing_is_limited_without_a_limit_or_a_measured_volume() {
+        assert_eq!(HistoryLimit::Unlimited.resolve(&volumes([(10, 1)])), None);
+        assert_eq!(HistoryLimit::Auto.resolve(&[]), None);
+    }
+}

@@ -1,0 +1,197 @@
+//! Copies the database for a backup. Unlike a follower, a backup's client may be slow without limit, and must not get the free
+//! pages, which hold deleted messages. So it reads a copy, not the pinned file.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use hub_core::id::MessageId;
+use hub_core::port::{AppliedMark, SnapshotReader};
+use hub_core::time::Timestamp;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
+
+use super::bulk::{BulkStatement, bind_id};
+use super::error::DbError;
+use super::snapshot::{blocking, connect_immutable};
+use super::{database, table};
+
+/// A growing copy is synced this often. Gigabytes that reach the disk at once would hold up the syncs of the Raft log.
+const SYNC_INTERVAL: Duration = Duration::from_millis(50);
+
+const DURING: &str = "copying the database";
+
+/// Selects the messages that have not finished, the copies of those that are publications, and the messages that have finished
+/// since a time. The id of a copy begins with the time of its publication. Reads no other history.
+const SELECT_NEEDED: &str = "
+    INSERT OR IGNORE INTO needed SELECT d.seq FROM live.deliveries d
+        UNION ALL SELECT m.seq FROM live.held h CROSS JOIN live.messages m ON m.id = h.id
+        UNION ALL SELECT m.seq FROM live.messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter';
+    INSERT OR IGNORE INTO needed SELECT c.seq
+        FROM (SELECT DISTINCT m.created_at AS at FROM needed n CROSS JOIN live.messages m ON m.seq = n.seq) p
+        CROSS JOIN live.messages c INDEXED BY messages_id
+        WHERE c.id > unhex(printf('%012x', p.at)) AND c.id < unhex(printf('%012x', p.at + 1))
+            AND c.extras ->> 'publication_id' IS NOT NULL;
+    INSERT OR IGNORE INTO needed SELECT m.seq FROM live.messages m INDEXED BY messages_final
+        WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at >= ?";
+
+static SELECT_REFERENCED: LazyLock<BulkStatement> = LazyLock::new(|| {
+    BulkStatement::in_list(
+        DURING,
+        "INSERT OR IGNORE INTO needed SELECT m.seq FROM live.messages m WHERE m.id",
+    )
+});
+
+static NEXT_COPY_ID: AtomicU64 = AtomicU64::new(0);
+
+/// The finished messages that a backup without history keeps.
+#[derive(Clone, Debug)]
+pub struct NeededHistory {
+    /// Those that have finished since this time.
+    pub since: Timestamp,
+    /// Those that the control state refers to.
+    pub referenced: HashSet<MessageId>,
+}
+
+/// A copy, which is deleted when this is dropped.
+struct DatabaseCopy {
+    path: PathBuf,
+    file: Arc<File>,
+    size: u64,
+    mark: AppliedMark,
+}
+
+impl Drop for DatabaseCopy {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_file(&self.path) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot delete the copy for a backup");
+        }
+    }
+}
+
+impl SnapshotReader for DatabaseCopy {
+    fn mark(&self) -> &AppliedMark {
+        &self.mark
+    }
+
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset)
+    }
+}
+
+/// Writes a copy of `source` into `dir`, which is emptied at each start. Entries may be applied in the meantime.
+pub(super) async fn copy(
+    source: &Path,
+    dir: &Path,
+    only: Option<NeededHistory>,
+) -> Result<Arc<dyn SnapshotReader>, DbError> {
+    let path = dir.join(format!("backup-{}", NEXT_COPY_ID.fetch_add(1, Ordering::Relaxed)));
+    let file = Arc::new(File::create_new(&path).map_err(DbError::file(DURING))?);
+    let mut copy = DatabaseCopy { path, file, size: 0, mark: AppliedMark::default() };
+
+    let write = async {
+        match only {
+            None => copy_all(source, &copy.path).await,
+            Some(needed) => copy_needed(source, &copy.path, needed).await,
+        }
+    };
+    tokio::select! {
+        written = write => written?,
+        error = keep_synced(&copy.file) => return Err(error),
+    }
+
+    let mut connection = connect_immutable(&copy.path).await?;
+    (copy.mark, _) = table::machine::read_state(&mut connection).await?;
+    connection.close().await.map_err(DbError::sql(DURING))?;
+    copy.size = copy.file.metadata().map_err(DbError::file(DURING))?.len();
+    Ok(Arc::new(copy))
+}
+
+async fn keep_synced(file: &Arc<File>) -> DbError {
+    loop {
+        tokio::time::sleep(SYNC_INTERVAL).await;
+        let file = Arc::clone(file);
+        if let Err(error) = blocking(DURING, move || file.sync_data()).await {
+            return error;
+        }
+    }
+}
+
+async fn copy_all(source: &Path, target: &Path) -> Result<(), DbError> {
+    let mut connection =
+        database::options(source).read_only(true).connect().await.map_err(DbError::sql(DURING))?;
+    let _interrupt = database::interrupt_on_drop(&mut connection).await?;
+
+    sqlx::query("VACUUM INTO ?")
+        .bind(utf8(target)?)
+        .execute(&mut connection)
+        .await
+        .map_err(DbError::sql(DURING))?;
+    connection.close().await.map_err(DbError::sql(DURING))
+}
+
+async fn copy_needed(source: &Path, target: &Path, needed: NeededHistory) -> Result<(), DbError> {
+    let options = database::options(target)
+        .page_size(database::PAGE_SIZE as u32)
+        .pragma("auto_vacuum", "INCREMENTAL")
+        .pragma("temp_store", "memory");
+    let mut connection = options.connect().await.map_err(DbError::sql(DURING))?;
+    let _interrupt = database::interrupt_on_drop(&mut connection).await?;
+
+    sqlx::query("ATTACH ? AS live; BEGIN; CREATE TEMP TABLE needed (seq INTEGER PRIMARY KEY)")
+        .bind(utf8(source)?)
+        .execute(&mut connection)
+        .await
+        .map_err(DbError::sql(DURING))?;
+    sqlx::query(SELECT_NEEDED)
+        .bind(needed.since.as_millis())
+        .execute(&mut connection)
+        .await
+        .map_err(DbError::sql(DURING))?;
+    SELECT_REFERENCED.execute(&mut connection, &Vec::from_iter(needed.referenced), bind_id).await?;
+
+    let script = copy_script(&mut connection).await?;
+    sqlx::raw_sql(AssertSqlSafe(script)).execute(&mut connection).await.map_err(DbError::sql(DURING))?;
+    connection.close().await.map_err(DbError::sql(DURING))
+}
+
+/// The statements that copy the schema of `live` and its rows, without the messages that are not `needed`, and commit.
+async fn copy_script(connection: &mut SqliteConnection) -> Result<String, DbError> {
+    let schema = sqlx::query_as(
+        "SELECT type, name, sql FROM live.sqlite_schema WHERE name NOT LIKE 'sqlite%' ORDER BY type DESC",
+    );
+    let schema: Vec<(String, String, String)> =
+        schema.fetch_all(&mut *connection).await.map_err(DbError::sql(DURING))?;
+    let mut statements: Vec<String> = schema.iter().map(|(_, _, sql)| sql.clone()).collect();
+
+    for (_, table, _) in schema.iter().filter(|(kind, ..)| kind == "table") {
+        let filter = match table.as_str() {
+            "messages" => "WHERE seq IN needed",
+            "attempts" => "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)",
+            _ => "",
+        };
+        statements.push(format!("INSERT INTO main.{table} SELECT * FROM live.{table} {filter}"));
+    }
+
+    let application = database::pragma(connection, "PRAGMA live.application_id").await?;
+    let version = database::pragma(connection, "PRAGMA live.user_version").await?;
+    statements.push(format!(
+        "PRAGMA main.application_id = {application}; PRAGMA main.user_version = {version}; COMMIT"
+    ));
+    Ok(statements.join(";\n"))
+}
+
+fn utf8(path: &Path) -> Result<&str, DbError> {
+    path.to_str().ok_or_else(|| DbError::File {
+        during: DURING,
+        source: io::Error::new(io::ErrorKind::InvalidInput, "the folder's name is not UTF-8"),
+    })
+}
