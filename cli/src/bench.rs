@@ -243,6 +243,11 @@ async fn run_job(harness: &mut Harness, job: &Job, progress: &Progress) -> Resul
             let report = bench::run(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
             (report.lines(), serde_json::to_value(&report), report.lost)
         }
+        Job::Aged(job) => {
+            let report =
+                bench::run_aged(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;
+            (report.lines(), serde_json::to_value(&report), report.lost)
+        }
         Job::Backlog(job) => {
             let report =
                 bench::run_backlog(harness, job, &|text| progress.report(text)).await.map_err(to_failure)?;

@@ -1,5 +1,6 @@
 //! The load generator: drives real nodes, receives what they deliver, and keeps a ledger of every message.
 
+mod aged;
 mod backlog;
 mod branches;
 mod compare;
@@ -21,6 +22,7 @@ mod transactions;
 mod usage;
 mod verify;
 
+pub use aged::{AgedOptions, AgedReport, run as run_aged};
 pub use backlog::{BacklogOptions, BacklogReport, run as run_backlog};
 pub use compare::{BenchDatabase, CompareOptions, CompareReport, Comparison};
 pub use connection::{Connection, Origin};
