@@ -68,6 +68,18 @@ pub struct Group {
     pub snapshot_index: u64,
     /// The voters.
     pub voters: Vec<u64>,
+    /// On the leader: the followers that are behind.
+    #[serde(default)]
+    pub catching_up: Vec<CatchUp>,
+}
+
+/// A follower that is behind.
+#[derive(Clone, Debug, Deserialize)]
+pub struct CatchUp {
+    /// The size of its snapshot.
+    pub snapshot_bytes: u64,
+    /// How much of that it has.
+    pub sent_bytes: u64,
 }
 
 /// A node of the cluster.

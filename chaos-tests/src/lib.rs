@@ -20,4 +20,5 @@ pub mod servers;
 pub mod shim;
 pub mod sizes;
 pub mod test_dir;
+pub mod volume;
 pub mod wait;

@@ -241,10 +241,18 @@ impl Node {
     /// # Errors
     /// The process is not running.
     pub async fn freeze(&self) -> anyhow::Result<()> {
+        self.signal(Signal::STOP)?;
+        self.wait_frozen().await
+    }
+
+    /// Waits until the whole process is frozen.
+    ///
+    /// # Errors
+    /// That does not happen in time.
+    pub async fn wait_frozen(&self) -> anyhow::Result<()> {
         let pid = self.pid()?;
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        self.signal(Signal::STOP)?;
-        wait::until("the process is frozen", Duration::from_secs(30), async || {
+        wait::until("the process is frozen", START_TIMEOUT, async || {
             Ok(waitid(WaitId::Pid(pid), options)?.map(drop))
         })
         .await

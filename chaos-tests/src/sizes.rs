@@ -71,6 +71,10 @@ pub struct Sizes {
     pub large_messages: usize,
     /// Size of a small volume in megabytes, and the number of 0.9 MB messages that pass through it.
     pub volume: (usize, usize),
+    /// Size of a volume with default settings, and how much passes through it, in megabytes; and how many messages a second.
+    pub history: (usize, usize, usize),
+    /// Size of a volume that open messages fill to 60 %, in megabytes.
+    pub full_volume: usize,
     /// Whether a test that breaks no server starts its own all the same, instead of using those that all tests share.
     pub own_servers: bool,
     /// Whether a target and each server fail in every way with every store.
@@ -115,6 +119,8 @@ const SHORT: Sizes = Sizes {
     flipped_bits: 3,
     large_messages: 5,
     volume: (700, 820),
+    history: (480, 110, 80),
+    full_volume: 400,
     own_servers: false,
     all_fault_kinds: false,
     heavy: false,
@@ -155,6 +161,8 @@ const LONG: Sizes = Sizes {
     flipped_bits: 200,
     large_messages: 500,
     volume: (1_500, 12_000),
+    history: (2_048, 6_144, 500),
+    full_volume: 2_048,
     own_servers: true,
     all_fault_kinds: true,
     heavy: true,

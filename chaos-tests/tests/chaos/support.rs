@@ -162,3 +162,34 @@ pub(crate) async fn send_some(
     }
     Ok(refused)
 }
+
+/// Sends a message of a megabyte. A repeat of its key makes only the log grow.
+pub(crate) async fn send_megabyte(
+    cluster: &Cluster,
+    node: usize,
+    target: &str,
+    key: &str,
+) -> anyhow::Result<String> {
+    let url = cluster.urls()?.get(node).cloned().context("no such node")?;
+    let content = "x".repeat(1_000_000);
+    let body = format!(
+        r#"{{"target_service":"{target}","message_type":"chaos.large","idempotency_key":"{key}","content":"{content}"}}"#
+    );
+    wait::until("a large message is accepted", LOAD_TIMEOUT, async || {
+        let response =
+            cluster.client.post_text(&format!("{url}/api/v1/messages"), body.clone()).await?.success()?;
+        Ok(Some(response.text("id")?.to_owned()))
+    })
+    .await
+}
+
+/// The value of a node's metric, given with its labels.
+pub(crate) async fn metric(cluster: &Cluster, node: usize, series: &str) -> anyhow::Result<f64> {
+    let url = cluster.urls()?.get(node).cloned().context("no such node")?;
+    let metrics = cluster.client.get(&format!("{url}/metrics")).await?.success()?;
+    let mut lines = metrics.body.as_str().context("metrics are text")?.lines();
+    Ok(lines
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))
+        .with_context(|| format!("no {series}"))?
+        .parse()?)
+}

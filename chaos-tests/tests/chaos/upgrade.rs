@@ -12,7 +12,7 @@ use hub_chaos_tests::load::Load;
 use hub_chaos_tests::node::Node;
 use hub_chaos_tests::servers::{Backends, ServerSet};
 use hub_chaos_tests::test_dir::TestDir;
-use hub_chaos_tests::{program, scenario, shim};
+use hub_chaos_tests::{program, scenario, shim, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -73,27 +73,41 @@ async fn upgrade(dir: &TestDir, environment: &[(&'static str, String)]) -> anyho
         }
     }
     anyhow::ensure!(oldest_version(&cluster).await? == released, "it has finished by itself");
-    for response in use_new_features(&cluster).await? {
-        anyhow::ensure!(
-            response.status == 422 && response.body.to_string().contains("upgrade --finish"),
-            "{response:?}"
-        );
+    for response in use_released_features(&cluster).await? {
+        response.success()?;
     }
+
+    // A setting that needs the new formats waits for them.
+    let has_store = environment.is_empty();
+    anyhow::ensure!(!has_store || store(&cluster).await?["key_retention_seconds"] == 86_400);
     for node in 0..cluster.nodes.len() {
         anyhow::ensure!(finish(&cluster, node).await? == 200, "node {} does not finish", node + 1);
     }
     accepted(&ledger, ledger.accepted() + MESSAGES_PER_STEP).await?;
     anyhow::ensure!(oldest_version(&cluster).await? != released, "the formats are still the old ones");
-    for response in use_new_features(&cluster).await? {
-        response.success()?;
+    if has_store {
+        wait::until("the setting applies", READY_TIMEOUT, async || {
+            Ok((store(&cluster).await?["key_retention_seconds"] == 3_600).then_some(()))
+        })
+        .await?;
+        anyhow::ensure!(
+            store(&cluster).await?["limit_bytes"].is_null(),
+            "history has a limit that nobody set"
+        );
     }
+
     refuses(&mut cluster, &old).await?;
     restart(&mut cluster, 0, &new, &ledger).await?;
     finish_and_verify(&cluster, load, &ledger, &receiver).await
 }
 
+async fn store(cluster: &Cluster) -> anyhow::Result<Value> {
+    let url = cluster.urls()?.first().cloned().context("a node")?;
+    Ok(cluster.client.get(&format!("{url}/api/v1/cluster")).await?.success()?.body["store"].take())
+}
+
 /// Makes the calls that need the formats of version 0.3.
-async fn use_new_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiResponse>> {
+async fn use_released_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiResponse>> {
     let url = cluster.urls()?.first().cloned().context("a node")?;
     let message = |field: &str, value: Value| json!({ "target_service": TARGETS[0], "message_type": "t", "content": 1, field: value });
     let mut responses = Vec::new();
@@ -122,7 +136,9 @@ async fn restart(cluster: &mut Cluster, index: usize, program: &Path, ledger: &L
         node.stop().await?;
     }
     node.set_program(program);
-    node.start(&[]).await.with_context(|| format!("node {} with {}", index + 1, program.display()))?;
+    let settings: &[_] =
+        if program == program::released()? { &[] } else { &["--set", "messages.key_retention=1h"] };
+    node.start(settings).await.with_context(|| format!("node {} with {}", index + 1, program.display()))?;
     cluster.ready().await?;
     accepted(ledger, ledger.accepted() + MESSAGES_PER_STEP).await
 }

@@ -20,6 +20,11 @@ impl Api {
         Ok(Self { client: cluster.client.clone(), urls: cluster.urls()?, calls: AtomicUsize::new(0) })
     }
 
+    /// Calls only this node.
+    pub(super) fn at(cluster: &Cluster, node: usize) -> anyhow::Result<Self> {
+        Ok(Self { urls: vec![cluster.urls()?.remove(node)], ..Self::new(cluster)? })
+    }
+
     /// The first response that is not 503 or 504.
     pub(super) async fn call(
         &self,
