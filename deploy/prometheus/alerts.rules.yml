@@ -35,7 +35,7 @@ groups:
           summary: "{{ $labels.instance }} takes no traffic: its check `{{ $labels.check }}` fails"
 
       - alert: MessageHubNodeDegraded
-        expr: hub_check_status{check!~"clock|disk"} == 1
+        expr: hub_check_status{check!~"clock|disk|replication"} == 1
         for: 30m
         labels:
           severity: warning
@@ -72,6 +72,14 @@ groups:
           summary: >-
             {{ with $labels.follower }}Node {{ . }} is {{ $value | humanize }} entries behind{{ else }}No leader
             reports how far its followers are{{ end }}
+
+      - alert: MessageHubFollowerStuck
+        expr: max by (namespace) (hub_check_status{check="replication"}) > 0
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node answers, but does not catch up: `message-hub cluster status` says why"
 
       - alert: MessageHubMessagesWait
         expr: >-

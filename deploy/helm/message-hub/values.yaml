@@ -36,6 +36,7 @@ restore: false
 
 # Kubernetes accepts changes to these only in a new StatefulSet; docs/kubernetes.md shows how to enlarge the volumes.
 persistence:
+  # docs/disk.md says how much history fits.
   size: 10Gi
   # The cluster's default class, unless you set another one.
   storageClass: ""

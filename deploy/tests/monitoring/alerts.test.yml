@@ -316,3 +316,16 @@ tests:
             exp_annotations: {summary: Prometheus has no target for 1 of the hub's nodes}
           - exp_labels: {severity: critical, namespace: staging}
             exp_annotations: {summary: Prometheus has no target for 2 of the hub's nodes}
+
+  - name: A follower that does not catch up is an alert within a minute, and a single failed transfer is none
+    interval: 15s
+    input_series:
+      - series: hub_check_status{job="message-hub", instance="a", check="replication"}
+        values: 1 stale _ _ _ 1x20
+    alert_rule_test:
+      - {alertname: MessageHubFollowerStuck, eval_time: 1m, exp_alerts: []}
+      - alertname: MessageHubFollowerStuck
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "A node answers, but does not catch up: `message-hub cluster status` says why"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import subprocess
 import urllib.request
 from collections.abc import Iterator
@@ -152,6 +153,26 @@ def test_a_member_that_prometheus_does_not_know(nodes: list[Node], tmp_path: Pat
 
     with watching(tmp_path / "watching", sorted(nodes, key=follows)[:2]) as watcher:
         fires(watcher, "MessageHubNodeMissing")
+
+
+def test_a_follower_that_cannot_store_its_snapshot(tmp_path: Path) -> None:
+    with (
+        cluster(tmp_path, [{"MESSAGE_HUB_RAFT__LOG_BYTES": "16MiB"}, {}]) as (leader, follower),
+        watching(tmp_path / "watching", [leader]) as watcher,
+    ):
+        command(leader, "services", "register", "search", f"http://{nowhere()}")
+        follower.signal(signal.SIGSTOP)
+        (follower.data / "messages" / "copies").rmdir()
+
+        message = {"sender_service": "shop", "target_service": "search", "message_type": "large"}
+        body = json.dumps({**message, "content": "x" * 1_000_000}).encode()
+        url = f"http://{leader.rest}/api/v1/messages"
+        request = urllib.request.Request(url, body, {"Content-Type": "application/json"})
+        for _ in range(120):
+            urllib.request.urlopen(request, timeout=30).close()
+
+        follower.signal(signal.SIGCONT)
+        fires(watcher, "MessageHubFollowerStuck")
 
 
 def test_nodes_that_die(nodes: list[Node], prometheus: Prometheus) -> None:
