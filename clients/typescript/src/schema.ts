@@ -702,6 +702,26 @@ export interface components {
      * @enum {string}
      */
     CatchUpPolicy: "last" | "none";
+    /** @description A follower that is behind. */
+    CatchUpView: {
+      /** @description Why it does not catch up; null if it does. */
+      error: string | null;
+      /**
+       * Format: int64
+       * @description The follower.
+       */
+      node: number;
+      /**
+       * Format: int64
+       * @description How much of that it has.
+       */
+      sent_bytes: number;
+      /**
+       * Format: int64
+       * @description The size of the snapshot that it is being sent; 0 if there is none.
+       */
+      snapshot_bytes: number;
+    };
     /**
      * @description Why a node calls a target unhealthy.
      * @enum {string}
@@ -754,6 +774,7 @@ export interface components {
       /** @description All nodes. */
       nodes: components["schemas"]["NodeView"][];
       standstill?: components["schemas"]["StandstillView"] | null;
+      store?: components["schemas"]["StoreView"] | null;
       /** @description Which versions the nodes may run. */
       upgrade: components["schemas"]["UpgradeView"];
     };
@@ -1170,8 +1191,8 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`,
-       *     `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+       *     `sagas_stuck`, `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
        *     `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
@@ -1227,6 +1248,8 @@ export interface components {
        * @description Last entry that the node has applied.
        */
       applied_index: number;
+      /** @description If the answering node leads: the followers that get a snapshot, or do not catch up. Absent if there are none. */
+      catching_up?: components["schemas"]["CatchUpView"][];
       /**
        * Format: int64
        * @description Last entry known to be committed.
@@ -3445,6 +3468,34 @@ export interface components {
        * @example preparing
        */
       status: components["schemas"]["TransactionStatus"] | string;
+    };
+    /** @description The built-in message store of one node. */
+    StoreView: {
+      /**
+       * Format: int64
+       * @description The time until it fills the disk, at its growth of the last hour; null if it does not.
+       */
+      full_in_seconds: number | null;
+      /**
+       * Format: date-time
+       * @description It has every message that has finished since then; null if it has no finished message.
+       */
+      history_since: string | null;
+      /**
+       * Format: int64
+       * @description How long the idempotency key of a message is remembered.
+       */
+      key_retention_seconds: number;
+      /**
+       * Format: int64
+       * @description The size above which the oldest finished messages are deleted; null without a limit.
+       */
+      limit_bytes: number | null;
+      /**
+       * Format: int64
+       * @description The size of its data.
+       */
+      used_bytes: number;
     };
     /**
      * @description Which publications a subscriber gets. A publication must pass both filters.

@@ -129,6 +129,17 @@ class BreakerSettings(TypedDict):
 CatchUpPolicy: TypeAlias = Literal['last', 'none']
 
 
+class CatchUpView(TypedDict):
+    """
+    A follower that is behind.
+    """
+
+    error: str | None
+    node: int
+    sent_bytes: int
+    snapshot_bytes: int
+
+
 CauseView: TypeAlias = Literal['consecutive', 'failure_rate', 'slow_rate']
 
 
@@ -267,6 +278,7 @@ class GroupView(TypedDict):
     """
 
     applied_index: int
+    catching_up: NotRequired[list[CatchUpView]]
     committed_index: int
     last_log_index: int
     leader: int | None
@@ -880,6 +892,18 @@ class StatsCoverage(TypedDict):
     nodes: list[NodeCoverage]
     start: str
     truncated: bool
+
+
+class StoreView(TypedDict):
+    """
+    The built-in message store of one node.
+    """
+
+    full_in_seconds: int | None
+    history_since: str | None
+    key_retention_seconds: int
+    limit_bytes: int | None
+    used_bytes: int
 
 
 class SubscriptionInput(TypedDict):
@@ -2035,6 +2059,7 @@ class ClusterView(TypedDict):
     node_id: int
     nodes: list[NodeView]
     standstill: NotRequired[StandstillView | None]
+    store: NotRequired[StoreView | None]
     upgrade: UpgradeView
 
 
