@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hub_core::id::NodeId;
-use hub_core::port::{Check, ClusterStatus, NodeStatus, QuorumCheck};
+use hub_core::port::{Check, ClusterStatus, Group, NodeStatus, QuorumCheck};
 
 /// Voters of one group.
 struct VoterCounts {
@@ -11,7 +11,7 @@ struct VoterCounts {
     all: usize,
     /// Live voters.
     live: usize,
-    /// Live voters without the node, and without those that cannot open a new connection.
+    /// Live voters without the node, and without those that are not ready or cannot open a new connection.
     remaining: usize,
 }
 
@@ -41,6 +41,17 @@ fn is_certificate_rejected(node: &NodeStatus) -> bool {
     node.live && node.troubles.iter().any(|trouble| trouble.check == Check::RAFT_CERTIFICATE)
 }
 
+/// The other live nodes that fail their check of this group. One that waits for a snapshot answers, but acks no new entry.
+fn unready_nodes(status: &ClusterStatus, group: Group, except: NodeId) -> BTreeSet<NodeId> {
+    status
+        .nodes
+        .iter()
+        .filter(|node| node.live && node.id != except)
+        .filter(|node| node.troubles.iter().any(|trouble| trouble.failing && trouble.check == group.as_str()))
+        .map(|node| node.id)
+        .collect()
+}
+
 /// Evaluates the votes of each group in which the node votes.
 fn check_groups(
     status: &ClusterStatus,
@@ -60,15 +71,21 @@ fn check_groups(
         .groups()
         .map(|(group, state)| {
             let voters = &state.voters;
+            let unready = unready_nodes(status, group, node);
             let check = if voters.is_empty() || voters.contains(&node) {
                 let live = voters.iter().filter(|voter| live.contains(voter));
-                let remaining =
-                    live.clone().filter(|voter| **voter != node && !rejected.contains(voter)).count();
+                let remaining = live
+                    .clone()
+                    .filter(|voter| **voter != node && !rejected.contains(voter) && !unready.contains(voter))
+                    .count();
                 rule(VoterCounts { all: voters.len(), live: live.count(), remaining })
             } else {
                 QuorumCheck { safe: true, reason: format!("node {node} does not vote") }
             };
-            QuorumCheck { reason: format!("{}: {}", group.as_str(), check.reason), ..check }
+
+            let notes = unready.iter().map(|id| format!("node {id} is not ready and does not count"));
+            let reasons: Vec<String> = std::iter::once(check.reason).chain(notes).collect();
+            QuorumCheck { safe: check.safe, reason: format!("{}: {}", group.as_str(), reasons.join(", ")) }
         })
         .collect();
     let safe = checks.iter().all(|check| check.safe);
@@ -151,6 +168,20 @@ mod tests {
         let status = status(&[1], &[1, 2], &[2]);
         assert!(check_stop(&status, NodeId(2)).unwrap().safe);
         assert!(check_stop(&status, NodeId(3)).is_none());
+    }
+
+    #[test]
+    fn a_voter_that_has_not_caught_up_does_not_count() {
+        let mut status = status(&[1, 2, 3], &[1, 2, 3], &[]);
+        let behind =
+            Trouble { check: "messages".to_owned(), detail: "catching up".to_owned(), failing: true };
+        status.nodes[2].troubles.push(behind);
+
+        for check in [check_stop, check_removal] {
+            let other = check(&status, NodeId(2)).unwrap();
+            assert!(!other.safe && other.reason.contains("node 3 is not ready"), "{other:?}");
+            assert!(check(&status, NodeId(3)).unwrap().safe);
+        }
     }
 
     #[test]

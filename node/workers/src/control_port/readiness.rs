@@ -89,6 +89,15 @@ fn lag(status: &GroupStatus) -> u64 {
     status.committed_index.saturating_sub(status.applied_index)
 }
 
+/// A node knows its lag only from the entries that it has, so one that waits for a snapshot sees none.
+fn catch_up_detail(behind: u64) -> String {
+    if behind == 0 {
+        "catching up, waiting for the leader's entries or snapshot".to_owned()
+    } else {
+        format!("catching up, {behind} entries behind")
+    }
+}
+
 fn leader_detail(status: &GroupStatus) -> String {
     status.leader.map_or_else(|| "no leader".to_owned(), |leader| format!("node {leader} leads"))
 }
@@ -133,7 +142,7 @@ fn control_check(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
     } else if !facts.caught_up && facts.leaderless_for.is_some() {
         (CheckStatus::Failing, "no leader has contacted this node since its start".to_owned())
     } else if !facts.caught_up || behind > MAX_LAG {
-        (CheckStatus::Failing, format!("catching up, {behind} entries behind"))
+        (CheckStatus::Failing, catch_up_detail(behind))
     } else if let Some(learner) = learner_check(facts) {
         learner
     } else if facts.leaderless_for.is_some() {
@@ -149,7 +158,7 @@ fn messages_check(facts: &GroupFacts) -> (CheckStatus, String) {
     if facts.quorum_lost {
         (CheckStatus::Failing, format!("the message store accepts nothing: {}", no_quorum_detail(facts)))
     } else if !facts.caught_up || behind > MAX_LAG {
-        (CheckStatus::Failing, format!("catching up, {behind} entries behind"))
+        (CheckStatus::Failing, catch_up_detail(behind))
     } else if let Some(learner) = learner_check(facts) {
         learner
     } else if facts.leaderless_for.is_some() {
