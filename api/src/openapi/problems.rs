@@ -116,9 +116,10 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "livez" | "health" => (None, &[]),
         "readyz" => (None, &[&[code::NOT_READY]]),
         "metrics" => (None, &[ANY_TOKEN]),
-        "sendMessage" => {
-            (Some(SENDERS), &[BODY, STORE_WRITE, SEND, TRANSACTION, JOIN, &[code::MESSAGE_CONFLICT]])
-        }
+        "sendMessage" => (
+            Some(SENDERS),
+            &[BODY, STORE_WRITE, SEND, TRANSACTION, JOIN, &[code::MESSAGE_CONFLICT, code::NO_MESSAGE]],
+        ),
         "sendMessages" => (Some(SENDERS), &[BODY, STORE_WRITE, SEND, &[code::BATCH_REFUSED]]),
         "getMessage" | "getDeadLetter" => (Some(READERS), &[STORE, &[code::NO_MESSAGE]]),
         "listMessages" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),

@@ -51,6 +51,19 @@ async fn a_sender_that_waits_gets_the_reply_and_so_does_its_repeat() {
 }
 
 #[tokio::test]
+async fn a_repeat_does_not_wait_for_a_message_that_is_deleted() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    *harness.fakes.store.on_accept.lock() = Some(deliver);
+    let fields = json!({"target_service": "stock", "idempotency_key": "k"});
+    let first = harness.send("?wait=30", fields.clone()).await.expect(200).json();
+    harness.fakes.store.records.lock().clear();
+
+    let repeat = harness.send("?wait=30", fields).await.expect(404).rejected(code::NO_MESSAGE);
+
+    assert!(repeat.text().contains(first["id"].as_str().unwrap()), "{}", repeat.text());
+}
+
+#[tokio::test]
 async fn a_rejection_shows_its_response_and_a_failure_does_not() {
     let harness = Harness::with_all_modes(|_| {}).await;
     let reject: fn(&mut Record) = |record| respond(record, Status::DeadLetter, AttemptOutcome::Rejected, 422);

@@ -10,6 +10,7 @@ use axum::http::header::{CONTENT_TYPE, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
+use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
@@ -42,7 +43,8 @@ const BODY_SLACK: usize = 64 << 10;
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
 ///
 /// With `wait`, the answer is 200 with the target's reply if the message ends, or becomes a dead letter, in that time. Otherwise
-/// it is 202, and the message goes on. A repeat with the same key waits for the same message.
+/// it is 202, and the message goes on. A repeat with the same key waits for the same message, and gets 404 if that has
+/// ended and is deleted.
 #[utoipa::path(
     post,
     path = "/api/v1/messages",
@@ -140,8 +142,7 @@ pub(super) async fn send(
     drop(body);
     let response = match (accepted, long_poll) {
         (Ok(accepted), Some(long_poll)) => {
-            let response = reply_response(&hub, accepted, &long_poll).await;
-            Ok(long_poll.finish(response))
+            reply_response(&hub, accepted, &long_poll).await.map(|response| long_poll.finish(response))
         }
         (accepted, _) => accepted.map(|accepted| accepted_response(&accepted)),
     };
@@ -187,22 +188,42 @@ fn store_problem(id: MessageId, error: StoreError) -> Problem {
     if unknown { problem.message_id(id) } else { problem }
 }
 
-/// Waits for the end of an accepted message. Whatever happens meanwhile, the message is accepted, so this cannot fail.
-async fn reply_response(hub: &Hub, accepted: Accepted, long_poll: &LongPoll<'_>) -> Response {
+/// Waits for the end of an accepted message. Whatever happens meanwhile, the message is accepted, so this fails only for a repeat
+/// whose key has outlived its message.
+async fn reply_response(
+    hub: &Hub,
+    accepted: Accepted,
+    long_poll: &LongPoll<'_>,
+) -> Result<Response, Problem> {
+    if accepted.replayed && is_deleted(hub, accepted.id).await {
+        let detail =
+            "an earlier request with this key sent the message; it has ended, and is deleted with its reply";
+        return Err(Problem::new(code::NO_MESSAGE, detail).message_id(accepted.id));
+    }
+
     let has_ended = !accepted.status.is_open() || wait_for_end(hub, accepted.id, long_poll).await;
     if has_ended {
         let deadline = hub.deadline();
         // This node has seen the end.
         match hub.store_call(deadline, hub.store.get(accepted.id, Consistency::Stale, deadline)).await {
             Ok(Some(record)) if !record.status.is_open() => {
-                return response(StatusCode::OK, &accepted, &outcome_view(&record));
+                return Ok(response(StatusCode::OK, &accepted, &outcome_view(&record)));
             }
             // It was deleted or replayed since.
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "the reply to a message could not be read"),
         }
     }
-    accepted_response(&accepted)
+    Ok(accepted_response(&accepted))
+}
+
+/// Whether an accepted message is known to be gone.
+async fn is_deleted(hub: &Hub, id: MessageId) -> bool {
+    let deadline = hub.deadline();
+    hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline))
+        .await
+        .inspect_err(|error| tracing::debug!(%error, "the message of a repeat could not be read"))
+        .is_ok_and(|record| record.is_none())
 }
 
 fn accepted_response(accepted: &Accepted) -> Response {
