@@ -264,13 +264,14 @@ mod tests {
             assert!(checkpointer.running.is_none());
         }
         let before = std::fs::metadata(&path).unwrap().len();
-        while checkpointer.idle.is_none() {
+        for _ in 0..CHECKPOINT_AFTER_COMMITS {
             insert(&mut writer).await;
             assert!(
                 !checkpointer.after_commit(1, status(&mut writer).await.unwrap()).unwrap(),
                 "the log is not long"
             );
         }
+        checkpointer.wait_idle().await.unwrap();
         assert!(std::fs::metadata(&path).unwrap().len() > before, "nothing was copied");
     }
 
@@ -288,7 +289,7 @@ mod tests {
             long = checkpointer.after_commit(1, status(&mut writer).await.unwrap()).unwrap();
         }
         assert!(long);
-        assert!(checkpoint(&mut writer).await.unwrap().is_complete());
+        assert!(checkpointer.run_inline(&mut writer).await.unwrap().is_complete());
     }
 
     #[tokio::test]
