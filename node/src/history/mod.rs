@@ -6,5 +6,5 @@ mod monitor;
 mod trimmer;
 
 pub(crate) use metrics::Metrics;
-pub(crate) use monitor::{Monitor, folder_size};
-pub(crate) use trimmer::Trimmer;
+pub(crate) use monitor::{StoreMonitor, folder_size};
+pub(crate) use trimmer::HistoryTrimmer;

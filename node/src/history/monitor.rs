@@ -23,7 +23,7 @@ use crate::telemetry::disk_space;
 const INTERVAL: Duration = Duration::from_secs(1);
 const ERROR_BACKOFF: Duration = Duration::from_secs(10);
 
-pub(crate) struct Monitor {
+pub(crate) struct StoreMonitor {
     pub(crate) context: NodeContext,
     /// The folder of the group `messages`.
     pub(crate) folder: PathBuf,
@@ -39,7 +39,7 @@ pub(crate) struct Monitor {
 }
 
 #[async_trait]
-impl Worker for Monitor {
+impl Worker for StoreMonitor {
     async fn run(self, _: ShutdownTokens) {
         let mut forecast = GrowthForecast::default();
         loop {
@@ -52,7 +52,7 @@ impl Worker for Monitor {
     }
 }
 
-impl Monitor {
+impl StoreMonitor {
     async fn measure(&self, forecast: &mut GrowthForecast) -> io::Result<()> {
         let own = self.volume()?;
         let headroom = self.transport.headroom();

@@ -23,7 +23,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 const REWIND_INTERVAL: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) struct Trimmer {
+pub(crate) struct HistoryTrimmer {
     pub(crate) store: Store,
     pub(crate) control: Arc<dyn Replicator<Command, Reply>>,
     pub(crate) state: watch::Receiver<State>,
@@ -35,7 +35,7 @@ pub(crate) struct Trimmer {
 }
 
 #[async_trait]
-impl Worker for Trimmer {
+impl Worker for HistoryTrimmer {
     async fn run(self, _: ShutdownTokens) {
         let throttle = LogThrottle::default();
         let mut cursor = HistoryCursor::default();
@@ -56,7 +56,7 @@ impl Worker for Trimmer {
     }
 }
 
-impl Trimmer {
+impl HistoryTrimmer {
     /// Restored messages stay unchanged until an operator has checked them.
     fn is_in_charge(&self) -> bool {
         let state = self.state.borrow();

@@ -97,7 +97,7 @@ pub(crate) async fn open(
 
     let store_status = Reloadable::from(None);
     let history_check = Reloadable::from(None);
-    let monitor = history::Monitor {
+    let monitor = history::StoreMonitor {
         context: context.clone(),
         folder: folder.path().join("messages"),
         store: store.clone(),
@@ -143,8 +143,8 @@ fn log_bytes(context: &NodeContext, folder: &DataFolder) -> u64 {
 }
 
 /// Starts the monitor, and the trimmer that acts on its limit.
-fn limit_history(context: &NodeContext, control: &ControlGroup, monitor: history::Monitor) {
-    let trimmer = history::Trimmer {
+fn limit_history(context: &NodeContext, control: &ControlGroup, monitor: history::StoreMonitor) {
+    let trimmer = history::HistoryTrimmer {
         store: monitor.store.clone(),
         control: Arc::new(control.clone()),
         state: monitor.state.clone(),
