@@ -14,7 +14,7 @@ secret:
   # restart the nodes: kubectl rollout restart statefulset/NAME
   existing: ""
   # Otherwise the chart makes a Secret with these variables. SECRET_KEY is generated if it is not here; upgrades and an
-  # uninstallation keep it.
+  # uninstallation keep it. An uninstallation deletes the other variables.
   values: {}
 
 # Any setting, by section and name; `message-hub config default` explains them. Example:
@@ -33,6 +33,9 @@ tls:
 
 # The first node waits until you have restored a backup into its empty volume (docs/backup.md).
 restore: false
+# After the loss of the majority: the name of a pod that is left. Stops all nodes, and mounts this pod's volume for
+# `message-hub cluster recover` (docs/kubernetes.md).
+recover: ""
 
 # Kubernetes accepts changes to these only in a new StatefulSet; docs/kubernetes.md shows how to enlarge the volumes.
 persistence:
@@ -51,7 +54,7 @@ ipv6: false
 # Set no user and group ids, because OpenShift assigns them.
 openshift: false
 
-# Before an upgrade, a Job checks that the rollout keeps a majority of the nodes ready.
+# Before an upgrade or a rollback, a Job refuses values that would harm the running nodes (docs/kubernetes.md).
 upgradeCheck: true
 
 # A stopping node keeps answering for this long, until Kubernetes sends it no more clients.
@@ -59,7 +62,7 @@ preStopSeconds: 5
 # How long running deliveries may take after that.
 drainSeconds: 30
 
-# Only the nodes themselves reach the port for traffic between nodes.
+# Only the chart's own pods reach the port for traffic between nodes.
 networkPolicy:
   enabled: true
   # Who may call the REST interface, Prometheus included: a list of NetworkPolicyPeer. Empty: everybody.

@@ -18,6 +18,7 @@ from typing import Any
 from owner import owner_label
 
 ROOT = Path(__file__).resolve().parents[3]
+CHART = ROOT / "deploy/helm/message-hub"
 KEY = "a secret key that is long enough for a test"
 SCOPES = "cluster:admin,services:register,services:read,messages:send,messages:read"
 # What a container gets that may do nothing but run the program.
@@ -85,6 +86,16 @@ def documented(heading: str, page: str = "install") -> list[str]:
     section = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", text, re.M | re.S)
     assert section, f"docs/{page}.md has no heading {heading}"
     return re.findall(r"^```sh\n(.*?)^```", section[1], re.M | re.S)
+
+
+def released_chart(folder: Path) -> Path:
+    """Unpacks `deploy` of the last release into a folder; returns the chart in it."""
+    (commit,) = re.findall(r"^commit=(\w+)", (ROOT / ".ci/released").read_text(), re.M)
+
+    folder.mkdir(exist_ok=True)
+    run("git", "archive", "--output", folder / "released.tar", commit, "deploy")
+    run("tar", "-xf", "released.tar", cwd=folder)
+    return folder / CHART.relative_to(ROOT)
 
 
 def gateway(node: str) -> str:

@@ -20,8 +20,9 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from kubernetes import VERSION, Api
+from kubernetes_api import VERSION, Api
 from support import (
+    CHART,
     CONFINED,
     KEY,
     ROOT,
@@ -34,16 +35,17 @@ from support import (
     hub,
     in_container,
     passes,
+    released_chart,
     removed_after,
     run,
     token,
 )
 
 HERE = Path(__file__).parent
-CHART = ROOT / "deploy/helm/message-hub"
 VALUES = sorted((HERE / "values").glob("*.yaml"))
 # One from the ranges that OpenShift gives to namespaces.
 ASSIGNED_ID = 1_000_680_000
+SERVICE = "hub-message-hub.default.svc"
 Manifest = dict[str, Any]
 
 
@@ -56,8 +58,15 @@ def render(*options: str | Path, env: dict[str, str] | None = None, chart: Path 
     return [manifest for manifest in yaml.safe_load_all(text) if manifest]
 
 
+def hook_of(manifest: Manifest) -> str:
+    return str(manifest["metadata"].get("annotations", {}).get("helm.sh/hook", ""))
+
+
 def one(manifests: list[Manifest], kind: str) -> Manifest:
-    found = [manifest for manifest in manifests if manifest["kind"] == kind]
+    """The only manifest of a kind. Of the Jobs, it is the one before an upgrade."""
+    found = [
+        manifest for manifest in manifests if manifest["kind"] == kind and hook_of(manifest) != "pre-rollback"
+    ]
     assert len(found) == 1, f"{len(found)} of kind {kind}"
     return found[0]
 
@@ -67,16 +76,25 @@ def template(manifests: list[Manifest], kind: str = "StatefulSet") -> Manifest:
     return dict(one(manifests, kind)["spec"]["template"])
 
 
+def secret(manifests: list[Manifest], name: str = "hub-message-hub") -> Manifest:
+    return one([manifest for manifest in manifests if manifest["metadata"]["name"] == name], "Secret")
+
+
+def environment(program: Manifest, pod_name: str) -> dict[str, str]:
+    """A container's variables, except those from Secrets, with the name that Kubernetes fills in."""
+    given = {entry["name"]: entry["value"] for entry in program["env"] if "value" in entry}
+    filled = {name: value.replace("$(POD_NAME)", pod_name) for name, value in given.items()}
+    return {"POD_NAME": pod_name, **filled}
+
+
 def pod(manifests: list[Manifest], number: int) -> tuple[list[str], dict[str, str]]:
     """Arguments and environment of a pod, with the names that Kubernetes fills in."""
     stateful = one(manifests, "StatefulSet")
     name = f"{stateful['metadata']['name']}-{number}"
     program = stateful["spec"]["template"]["spec"]["containers"][0]
-    arguments = [argument.replace("$(POD_NAME)", name) for argument in program["args"]]
     peers = one(manifests, "ConfigMap")
     assert {"configMapRef": {"name": peers["metadata"]["name"]}} in program["envFrom"]
-    own = {entry["name"]: entry.get("value", name) for entry in program["env"]}
-    return arguments, {**peers.get("data", {}), **own}
+    return program["args"], {**peers.get("data", {}), **environment(program, name)}
 
 
 def pass_all(nodes: list[str], path: str) -> bool:
@@ -107,13 +125,14 @@ def test_every_result_is_valid(values: Path, tmp_path: Path) -> None:
             jsonschema.validate(manifest, schema)
         else:
             kubernetes_validate.validate(manifest, VERSION, strict=True)
-    # The program takes what the pods give it.
+    assert any(manifest["kind"] == "Secret" for manifest in manifests) == (values.stem != "single")
+
+    # The program takes what the pods give it. A command in a pod gets no flags, so `serve` must need none.
     arguments, env = pod(manifests, 0)
-    secret = [manifest["data"] for manifest in manifests if manifest["kind"] == "Secret"]
-    assert bool(secret) == (values.stem != "single")
+    assert arguments == ["serve"]
     mounted = certificates(tmp_path)
     env = {name: value.replace("/tls/", f"{mounted}/") for name, value in env.items()}
-    hub("config", "check", *arguments[1:], env={**env, "SECRET_KEY": KEY})
+    hub("config", "check", env={**env, "SECRET_KEY": KEY})
 
 
 @pytest.mark.parametrize(
@@ -169,9 +188,8 @@ def test_no_setting_replaces_one_of_the_chart() -> None:
 
 
 def test_commands_in_a_pod_reach_its_node_when_it_takes_only_https() -> None:
-    arguments, env = pod(render("--set", "tls.secret=hub-tls,tls.clients=require"), 0)
-    url = env["MESSAGE_HUB_URL"].replace("$(POD_NAME)", env["POD_NAME"])
-    assert f"--rest-advertise={url}" in arguments
+    _, env = pod(render("--set", "tls.secret=hub-tls,tls.clients=require"), 0)
+    assert env["MESSAGE_HUB_URL"] == env["MESSAGE_HUB_REST__ADVERTISE"] == f"https://{host(0)}:8200"
     assert env["MESSAGE_HUB_CA_FILE"] == "/tls/ca.crt"
 
 
@@ -185,31 +203,66 @@ def test_every_variable_of_the_program_is_taken() -> None:
     assert listed[1].split() == variables
     more = ["MESSAGE_HUB_RAFT__PROFILE", "MESSAGE_HUB_RAFT_PROFILE", "RUST_BACKTRACE", "TOKIO_WORKER_THREADS"]
     values = dict.fromkeys(variables + more, "a value that is long enough for keys")
-    data = one(render("--set-json", f"secret.values={json.dumps(values)}"), "Secret")["data"]
+    data = secret(render("--set-json", f"secret.values={json.dumps(values)}"))["data"]
     assert set(data) == {*variables, *more}
 
 
-def test_an_upgrade_keeps_the_generated_key(tmp_path: Path) -> None:
+@pytest.mark.parametrize("found", ["hub-message-hub", "hub-message-hub-kept-key"])
+def test_an_upgrade_and_a_new_install_keep_the_generated_key(found: str, tmp_path: Path) -> None:
     def key(*options: str, env: dict[str, str] | None = None) -> str:
-        return str(one(render(*options, env=env), "Secret")["data"]["SECRET_KEY"])
+        return str(secret(render(*options, env=env))["data"]["SECRET_KEY"])
 
     assert key() != key(), "the key is generated"
-    with Api("hub", "hub-message-hub", {"SECRET_KEY": KEY}) as api:
+    with Api("hub", found, {"SECRET_KEY": KEY}) as api:
         env = {"KUBECONFIG": str(api.kubeconfig(tmp_path))}
         known = key("--dry-run=server", "--disable-openapi-validation", env=env)
         assert known == api.encoded["SECRET_KEY"]
         api.shutdown()
 
 
+def test_only_the_key_outlives_an_uninstall() -> None:
+    kept = [
+        list(manifest["data"])
+        for manifest in render("--values", HERE / "values/production.yaml")
+        if "helm.sh/resource-policy" in manifest["metadata"].get("annotations", {})
+    ]
+    assert kept == [["SECRET_KEY"]]
+
+
+@pytest.mark.parametrize(
+    ("options", "refusal"),
+    [
+        ("", "An earlier installation left DATABASE_URL"),
+        ("--set secret.values.DATABASE_URL=postgres://new", ""),
+        ("--is-upgrade", ""),
+        ("--is-upgrade --set secret.existing=hub-message-hub", "Helm would delete the Secret"),
+    ],
+)
+def test_an_installed_secret_is_neither_inherited_nor_deleted_by_accident(
+    options: str, refusal: str, tmp_path: Path
+) -> None:
+    online = ("--dry-run=server", "--disable-openapi-validation", *options.split())
+
+    with Api("hub", "hub-message-hub", {"SECRET_KEY": KEY, "DATABASE_URL": "postgres://old"}) as api:
+        env = {"KUBECONFIG": str(api.kubeconfig(tmp_path))}
+        assert refusal in helm("template", "hub", CHART, *online, env=env, expect=1 if refusal else 0)
+        api.shutdown()
+
+
+def guards_the_key(manifests: list[Manifest]) -> bool:
+    (check,) = template(manifests, "Job")["spec"]["containers"]
+    return any(entry["name"] == "KEY_TO_BE_REPLACED" for entry in check["env"])
+
+
 def test_only_a_key_that_the_next_rendering_would_replace_is_locked(tmp_path: Path) -> None:
     def is_locked(manifests: list[Manifest]) -> bool:
-        immutable = bool(one(manifests, "Secret").get("immutable"))
-        assert ("env" in template(manifests, "Job")["spec"]["containers"][0]) == immutable
+        immutable = bool(secret(manifests).get("immutable"))
+        assert guards_the_key(manifests) == immutable
         return immutable
 
     assert is_locked(render()), "Argo CD renders without a cluster"
     assert not is_locked(render("--set", f"secret.values.SECRET_KEY={KEY}"))
-    assert "env" not in template(render("--set", "secret.existing=keys"), "Job")["spec"]["containers"][0]
+    assert not guards_the_key(render("--set", "secret.existing=keys"))
     with Api("hub", "hub-message-hub", {"SECRET_KEY": KEY}) as api:
         env = {"KUBECONFIG": str(api.kubeconfig(tmp_path))}
         for namespace in ("default", "empty"):
@@ -221,12 +274,23 @@ def test_only_a_key_that_the_next_rendering_would_replace_is_locked(tmp_path: Pa
 def test_a_sync_that_would_replace_the_key_is_refused_with_the_cure() -> None:
     manifests = render()
     check = template(manifests, "Job")["spec"]["containers"][0]
-    (variable,) = check["env"]
-    installed = {"name": one(manifests, "Secret")["metadata"]["name"], "key": "SECRET_KEY", "optional": True}
+    variable = check["env"][-1]
+    installed = {"name": secret(manifests)["metadata"]["name"], "key": "SECRET_KEY", "optional": True}
     assert variable["valueFrom"]["secretKeyRef"] == installed
     said = run(*check["command"], env={variable["name"]: KEY}, expect=1)
     assert "set secret.existing" in said
     assert KEY not in said
+
+
+def check_with_stub(states: str, folder: Path, refused: bool, **env: str) -> str:
+    """Runs the upgrade check with a program for which only hosts called `down` are unready."""
+    stub = folder / "message-hub"
+    stub.write_text('#!/bin/sh\ncase "$*" in *//down*) exit 5 ;; esac\n')
+    stub.chmod(0o755)
+
+    (check,) = template(render(), "Job")["spec"]["containers"]
+    env = {"PATH": f"{folder}:{os.environ['PATH']}", "NEXT_POD": "down", **env}
+    return run(*check["command"], *states.split(), env=env, expect=int(refused))
 
 
 @pytest.mark.parametrize(
@@ -247,20 +311,105 @@ def test_a_sync_that_would_replace_the_key_is_refused_with_the_cure() -> None:
 def test_an_upgrade_is_refused_if_unready_pods_would_cost_the_majority(
     states: str, refused: bool, tmp_path: Path
 ) -> None:
-    stub = tmp_path / "message-hub"
-    stub.write_text('#!/bin/sh\ncase "$*" in *//down*) exit 5 ;; esac\n')
-    stub.chmod(0o755)
-    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    said = run("sh", CHART / "files/upgrade-check.sh", *states.split(), env=env, expect=int(refused))
+    said = check_with_stub(states, tmp_path, refused)
     assert ("no majority" in said) == refused
 
 
-def test_the_check_runs_before_an_upgrade_unless_it_is_switched_off() -> None:
-    assert one(render(), "Job")["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
+@pytest.mark.parametrize(("states", "refused"), [("up up down", True), ("down down up", False)])
+def test_a_recovery_is_refused_while_most_pods_are_ready(states: str, refused: bool, tmp_path: Path) -> None:
+    said = check_with_stub(states, tmp_path, refused, RECOVER="hub-message-hub-2")
+    assert ("recover would stop all nodes" in said) == refused
+
+
+def test_a_ready_pod_is_not_scaled_away_even_if_nobody_lists_the_members(tmp_path: Path) -> None:
+    assert "would stop up-1" in check_with_stub("up", tmp_path, refused=True, NEXT_POD="up-1")
+
+
+def test_a_rollback_passes_with_unready_pods_but_stops_no_member(tmp_path: Path) -> None:
+    check_with_stub("down up up", tmp_path, refused=False, HOOK="pre-rollback")
+
+    said = check_with_stub("up", tmp_path, refused=True, HOOK="pre-rollback", NEXT_POD="up-1")
+    assert "while this rollback is pending" in said
+
+
+def test_the_check_gets_the_new_settings_and_secret_values() -> None:
+    manifests = render("--values", HERE / "values/production.yaml")
+    (node,) = template(manifests)["spec"]["containers"]
+    (check,) = template(manifests, "Job")["spec"]["containers"]
+    assert environment(node, "pod").items() <= environment(check, "pod").items()
+
+    copy = secret(manifests, check["envFrom"][0]["secretRef"]["name"])
+    assert copy["data"] == secret(manifests)["data"]
+    assert hook_of(copy) == "pre-upgrade,pre-rollback"
+
+
+def test_the_check_waits_for_none_of_the_extra_volumes() -> None:
+    volumes = [
+        {"name": "ca", "configMap": {"name": "ca"}},
+        {"name": "keys", "projected": {"sources": [{"secret": {"name": "keys"}}]}},
+        {"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}},
+    ]
+    manifests = render("--set-json", f"extraVolumes={json.dumps(volumes)}")
+    assert template(manifests)["spec"]["volumes"] == volumes
+
+    _, ca, keys, backups = template(manifests, "Job")["spec"]["volumes"]
+    assert ca["configMap"]["optional"]
+    assert keys["projected"]["sources"][0]["secret"]["optional"]
+    assert backups == {"name": "backups", "emptyDir": {}}
+
+
+def test_every_container_has_the_resources_that_a_quota_demands() -> None:
+    manifests = render("--values", HERE / "values/placed.yaml", "--set", "restore=true,recover=messages-0")
+    pods = [template(manifests, kind) for kind in ("StatefulSet", "Job", "Deployment")]
+
+    for spec in (found["spec"] for found in [*pods, one(manifests, "Pod")]):
+        for program in spec["containers"] + spec.get("initContainers", []):
+            assert program["resources"].keys() == {"requests", "limits"}, program["name"]
+
+
+def test_a_recovery_stops_the_nodes_and_mounts_the_named_volume() -> None:
+    manifests = render("--set", "recover=hub-message-hub-2")
+    kubernetes_validate.validate(one(manifests, "Deployment"), VERSION, strict=True)
+    assert one(manifests, "StatefulSet")["spec"]["replicas"] == 0
+
+    (volume,) = template(manifests, "Deployment")["spec"]["volumes"]
+    assert volume["persistentVolumeClaim"]["claimName"] == "data-hub-message-hub-2"
+
+
+def test_empty_pods_found_no_cluster_of_their_own_after_a_recovery(image: str) -> None:
+    name = "hub-message-hub-join"
+    (join,) = (
+        found for found in render("--set", "recover=hub-message-hub-2") if found["metadata"]["name"] == name
+    )
+    assert join["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+
+    manifests = render()
+    (node,) = template(manifests)["spec"]["containers"]
+    assert {"configMapRef": {"name": name, "optional": True}} in node["envFrom"]
+
+    env = {**join["data"], "MESSAGE_HUB_RAFT__JOIN_TIMEOUT": "5s"}
+    options = [f"--env={variable}={value}" for variable, value in env.items()]
+    with pods_of(image) as kubelet:
+        first, _ = (kubelet.start(manifests, number, *options) for number in (0, 1))
+        log = partial(run, "sh", "-c", f"docker logs {first} 2>&1")
+        await_true("the first pod gives up", lambda: "HUB-2009" in log(), state=log)
+
+
+def test_a_recovery_of_an_unknown_pod_is_refused() -> None:
+    assert "is no pod of this release" in helm("template", "hub", CHART, "--set", "recover=other-0", expect=1)
+
+
+def test_an_unready_pod_can_be_evicted() -> None:
+    assert one(render(), "PodDisruptionBudget")["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
+
+
+def test_the_check_runs_before_an_upgrade_and_a_rollback_unless_it_is_switched_off() -> None:
+    hooks = {hook_of(manifest) for manifest in render() if manifest["kind"] == "Job"}
+    assert hooks == {"pre-upgrade", "pre-rollback"}
     assert "Job" not in {manifest["kind"] for manifest in render("--set", "upgradeCheck=false")}
 
 
-def test_the_policy_opens_ports_by_number_and_only_rest_to_the_check() -> None:
+def test_the_policy_opens_ports_by_number_to_the_nodes_and_the_check() -> None:
     manifests = render("--values", HERE / "values/production.yaml")
 
     def open_to(kind: str) -> set[int | str]:
@@ -273,7 +422,7 @@ def test_the_policy_opens_ports_by_number_and_only_rest_to_the_check() -> None:
         }
 
     assert open_to("StatefulSet") == {8200, 8300}
-    assert open_to("Job") == {8200}
+    assert open_to("Job") == {8200, 8300}
 
 
 def test_a_change_of_replicas_restarts_no_pod() -> None:
@@ -315,10 +464,7 @@ def test_an_upgrade_from_the_released_chart_takes_its_values_and_changes_nothing
         text = "".join(path.read_text() for path in chart.glob("rules/*"))
         return set(re.findall(r"- (?:alert|record): (\S+)", text))
 
-    (commit,) = re.findall(r"^commit=(\w+)", (ROOT / ".ci/released").read_text(), re.M)
-    run("git", "archive", "--output", tmp_path / "released.tar", commit, "deploy")
-    run("tar", "-xf", "released.tar", cwd=tmp_path)
-    released = tmp_path / CHART.relative_to(ROOT)
+    released = released_chart(tmp_path)
     assert set() < rule_names(released) <= rule_names(CHART)
     # `helm upgrade --reuse-values` takes the old defaults, too, which lack the new values.
     reusing = shutil.copytree(CHART, tmp_path / "reusing")
@@ -377,17 +523,22 @@ class Kubelet:
         in_container("--user=0", "--network=none", "--entrypoint=sh", data, self.image, "-c", own)
         given = [f"--env={name}={value}" for name, value in {**env, "SECRET_KEY": KEY}.items()]
         found = f"--ip6={self.ipv6[host(number)]}" if self.ipv6 else f"--network-alias={host(number)}"
-        place = (*self.options(spec), found, "-p", "127.0.0.1::8200")
+        place = (*self.options(spec), found, f"--network-alias={SERVICE}", "-p", "127.0.0.1::8200")
         self.containers.append(container(*place, *given, data, *mounts, self.image, *arguments))
         return self.containers[-1]
 
-    def check_upgrade(self, manifests: list[Manifest], *mounts: str, expect: int = 0) -> str:
-        """Runs the Job; returns its log."""
-        spec = template(manifests, "Job")["spec"]
-        (check,) = spec["containers"]
-        entrypoint, *arguments = check["command"] + check["args"]
-        start = ("--workdir", check["workingDir"], "--entrypoint", entrypoint)
-        return in_container(*self.options(spec), *start, *mounts, self.image, *arguments, expect=expect)
+    def check_upgrade(self, manifests: list[Manifest], *options: str, expect: int = 0) -> str:
+        return self.run_hook(template(manifests, "Job"), *options, expect=expect)
+
+    def run_hook(self, hook: Manifest, *options: str, expect: int = 0) -> str:
+        """Runs a pod to its end; returns its log."""
+        (program,) = hook["spec"]["containers"]
+        entrypoint, *arguments = program["command"] + program["args"]
+        env = {**environment(program, "hook"), "SECRET_KEY": KEY}
+
+        given = [f"--env={name}={value}" for name, value in env.items()]
+        start = (*self.options(hook["spec"]), "--workdir", program["workingDir"], "--entrypoint", entrypoint)
+        return in_container(*start, *given, *options, self.image, *arguments, expect=expect)
 
 
 def host(number: int) -> str:
@@ -437,6 +588,9 @@ def test_on_ipv6_and_openshift_one_pod_grows_to_three_and_the_check_protects_the
         deliver_through([address(node) for node in nodes], token(nodes[0]), gateway(nodes[0]))
         assert kubelet.check_upgrade(manifests).count(" is ready") == 3
 
+        shrunk = render(*values, "--set", "replicas=1")
+        assert "would stop hub-message-hub-2" in kubelet.check_upgrade(shrunk, expect=1)
+
         run("docker", "stop", nodes[0])
         await_true("the others are ready", lambda: pass_all(nodes[1:], "/readyz"))
         said = kubelet.check_upgrade(manifests, expect=1)
@@ -452,6 +606,41 @@ def test_the_check_reaches_a_pod_that_still_requires_https(image: str, tmp_path:
         kubelet.start(render("--set", f"{values}require"), 0, mount)
         log = partial(kubelet.check_upgrade, render("--set", f"{values}allow"), mount)
         await_true("the check finds the pod ready", lambda: "hub-message-hub-0 is ready" in log(), state=log)
+
+
+def test_the_check_refuses_a_misspelt_setting_and_wrong_keys(image: str) -> None:
+    manifests = render("--set", "replicas=1")
+    reasons = {
+        "MESSAGE_HUB_LOG__LEVL=debug": "did you mean log.level?",
+        f"SECRET_KEY=not {KEY}": "do not accept this SECRET_KEY",
+        f"CLUSTER_KEY=not {KEY}": "do not accept this CLUSTER_KEY",
+    }
+
+    with pods_of(image) as kubelet:
+        node = kubelet.start(manifests, 0)
+        await_true("the pod is ready", lambda: pass_all([node], "/readyz"))
+
+        for variable, reason in reasons.items():
+            assert reason in kubelet.check_upgrade(manifests, f"--env={variable}", expect=1)
+        assert "a file is missing" in kubelet.check_upgrade(manifests, "--env=JWKS_FILE=/comes/later")
+
+
+def test_helm_test_gets_its_message_through_a_hub_that_requires_https_and_an_audience(
+    image: str, tmp_path: Path
+) -> None:
+    mount = f"--volume={certificates(tmp_path, SERVICE)}:/tls:ro"
+    run("chmod", "-R", "a+rX", tmp_path)
+    auth = "settings.auth.issuer=https://login.example.com/,settings.auth.audience=hub"
+    manifests = render("--set", f"replicas=1,tls.secret=hub-tls,tls.clients=require,{auth}")
+
+    with pods_of(image) as kubelet:
+        node = kubelet.start(manifests, 0, mount)
+        health = f"message-hub health --url https://{SERVICE}:8200 || true"
+        await_true(
+            "the pod is ready", lambda: "ok" in run("docker", "exec", node, "sh", "-c", health).split()
+        )
+
+        assert "Received and acknowledged" in kubelet.run_hook(one(manifests, "Pod"), mount)
 
 
 def test_a_backup_is_restored_into_the_first_pod(image: str, tmp_path: Path) -> None:

@@ -21,6 +21,30 @@ TRANSACTION_TIMEOUT
 {{- end -}}
 {{- end -}}
 
+{{- /* Refuses values that do not fit the Secret that the cluster has under the chart's name. */ -}}
+{{- define "message-hub.checkSecret" -}}
+{{- $name := include "message-hub.name" . -}}
+{{- if eq (include "message-hub.secretName" .) $name -}}
+{{- $found := lookup "v1" "Secret" .Release.Namespace $name -}}
+{{- $isOwn := dig "metadata" "labels" "helm.sh/chart" "" $found | hasPrefix (printf "%s-" .Chart.Name) -}}
+{{- $isKept := dig "metadata" "annotations" "helm.sh/resource-policy" "" $found -}}
+
+{{- if and .Values.secret.existing .Release.IsUpgrade $isOwn (not $isKept) -}}
+{{- fail (printf "\n\nsecret.existing: Helm would delete the Secret %s, because the chart made it. Name a copy of it.\n" $name) -}}
+{{- end -}}
+
+{{- /* Charts up to 0.3 leave the whole Secret behind, and Helm 3 adopts it with all its variables. */ -}}
+{{- if and .Release.IsInstall (not .Values.secret.existing) -}}
+{{- range $variable, $_ := omit (dig "data" dict $found) "SECRET_KEY" -}}
+{{- if not (hasKey $.Values.secret.values $variable) -}}
+{{- $remove := printf `kubectl -n %s patch secret %s -p '{"data": {"%s": null}}'` $.Release.Namespace $name $variable -}}
+{{- fail (printf "\n\nAn earlier installation left %s in its Secret. Set it in secret.values, or remove it:\n  %s\n" $variable $remove) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- /* The settings that the chart sets itself. In the values, they have no effect. */ -}}
 {{- define "message-hub.own" -}}
 node.data node.drain_limit rest.listen rest.advertise raft.listen raft.advertise

@@ -35,10 +35,20 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 {{- end -}}
 
-{{- /* The pod of the upgrade check. The Services and the disruption budget must not select it. */ -}}
+{{- /* The pods of the upgrade check and of `helm test`. The Services and the disruption budget must not select them. */ -}}
 {{- define "message-hub.checkSelector" -}}
 app.kubernetes.io/name: message-hub-check
 app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
+{{- /* On, too, if the value is missing, as after `helm upgrade --reuse-values` from a chart without it. */ -}}
+{{- define "message-hub.checksUpgrades" -}}
+{{ if ne (toString .Values.upgradeCheck) "false" }}true{{ end }}
+{{- end -}}
+
+{{- /* For pods that are no nodes: they run on the same machines, but need not keep away from the nodes. */ -}}
+{{- define "message-hub.nodeAffinity" -}}
+affinity: {{ pick (.Values.affinity | default dict) "nodeAffinity" | toJson }}
 {{- end -}}
 
 {{- /* What all pods have in common. */ -}}

@@ -6,5 +6,7 @@ metadata:
   labels: {{- include "message-hub.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
+  # A pod that is not ready, such as one in a crash loop, must not block the drain of its machine.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "message-hub.selector" . | nindent 6 }}

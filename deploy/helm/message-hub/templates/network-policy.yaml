@@ -14,6 +14,9 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "message-hub.selector" . | nindent 14 }}
+        # The upgrade check asks the nodes whether they accept the new cluster key.
+        - podSelector:
+            matchLabels: {{- include "message-hub.checkSelector" . | nindent 14 }}
     - ports: [{ port: 8200, protocol: TCP }]
       {{- with .Values.networkPolicy.clients }}
       from:

@@ -1,14 +1,12 @@
 {{- include "message-hub.check" . }}
 {{- $name := include "message-hub.name" . }}
-{{- $any := empty .Values.ipv6 | ternary "0.0.0.0" "[::]" }}
-{{- $me := include "message-hub.host" (dict "pod" "$(POD_NAME)" "root" .) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "message-hub.labels" . | nindent 4 }}
 spec:
-  replicas: {{ int .Values.replicas }}
+  replicas: {{ empty .Values.recover | ternary (int .Values.replicas) 0 }}
   serviceName: {{ $name }}-nodes
   # A node becomes ready only with a majority, so no pod may wait until the one before it is ready.
   podManagementPolicy: Parallel
@@ -39,61 +37,31 @@ spec:
       initContainers:
         - name: restore
           {{- include "message-hub.container" . | nindent 10 }}
-          # The first pod waits until its backup is restored. The others do not wait: they join it.
           command:
             - sh
             - -c
-            - case $POD_NAME in *-0) until [ -e /data/restored ]; do sleep 1; done ;; esac
+            - |
+              {{- .Files.Get "files/await-restore.sh" | trim | nindent 14 }}
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-          volumeMounts:
-            - { name: data, mountPath: /data }
+            - name: MESSAGE_HUB_URL
+              value: {{ include "message-hub.scheme" . }}://{{ include "message-hub.host" (dict "pod" (printf "%s-1" $name) "root" .) }}:8200
+            {{- if .Values.tls.clients }}
+            - { name: MESSAGE_HUB_CA_FILE, value: /tls/ca.crt }
+            {{- end }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts: {{- include "message-hub.mounts" . | nindent 12 }}
       {{- end }}
       containers:
         - name: message-hub
           {{- include "message-hub.container" . | nindent 10 }}
-          args:
-            - serve
-            - --rest-advertise={{ include "message-hub.scheme" . }}://{{ $me }}:8200
-            - --raft={{ $any }}:8300
-            - --raft-advertise={{ $me }}:8300
-            {{- if ne .Values.tls.nodes "require" }}
-            - --plain-peers
-            {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - { name: MESSAGE_HUB_REST__LISTEN, value: "{{ $any }}:8200" }
-            # A folder in the volume, because the volume itself belongs to root.
-            - { name: MESSAGE_HUB_NODE__DATA, value: /data/node }
-            - { name: MESSAGE_HUB_NODE__DRAIN_LIMIT, value: {{ int .Values.drainSeconds }}s }
-            {{- with .Values.tls.nodes }}
-            - { name: MESSAGE_HUB_RAFT__TLS__MODE, value: {{ . }} }
-            - { name: MESSAGE_HUB_RAFT__TLS__CERT_FILE, value: /tls/tls.crt }
-            - { name: MESSAGE_HUB_RAFT__TLS__KEY_FILE, value: /tls/tls.key }
-            - { name: MESSAGE_HUB_RAFT__TLS__CA_FILE, value: /tls/ca.crt }
-            {{- end }}
-            {{- with .Values.tls.clients }}
-            - { name: MESSAGE_HUB_REST__TLS__MODE, value: {{ . }} }
-            - { name: MESSAGE_HUB_REST__TLS__CERT_FILE, value: /tls/tls.crt }
-            - { name: MESSAGE_HUB_REST__TLS__KEY_FILE, value: /tls/tls.key }
-            # For commands that run in the pod.
-            - { name: MESSAGE_HUB_URL, value: "https://{{ $me }}:8200" }
-            - { name: MESSAGE_HUB_CA_FILE, value: /tls/ca.crt }
-            {{- end }}
-            {{- $own := splitList " " (include "message-hub.own" .) }}
-            {{- range $section, $settings := .Values.settings }}
-            {{- range $setting, $value := $settings }}
-            {{- if not (has (printf "%s.%s" $section $setting) $own) }}
-            - name: MESSAGE_HUB_{{ upper $section }}__{{ upper $setting }}
-              value: {{ include "message-hub.setting" $value | quote }}
-            {{- end }}
-            {{- end }}
-            {{- end }}
+          args: [serve]
+          env: {{- include "message-hub.env" . | nindent 12 }}
           envFrom:
-            - secretRef: { name: {{ .Values.secret.existing | default $name }} }
+            - secretRef: { name: {{ include "message-hub.secretName" . }} }
             - configMapRef: { name: {{ $name }}-peers }
+            - configMapRef: { name: {{ $name }}-join, optional: true }
           ports:
             - { name: rest, containerPort: 8200 }
             - { name: raft, containerPort: 8300 }
@@ -115,23 +83,9 @@ spec:
             preStop:
               exec: { command: [sleep, {{ int .Values.preStopSeconds | quote }}] }
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            - { name: data, mountPath: /data }
-            {{- if .Values.tls.secret }}
-            - { name: tls, mountPath: /tls, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      {{- if or .Values.tls.secret .Values.extraVolumes }}
-      volumes:
-        {{- with .Values.tls.secret }}
-        - name: tls
-          secret: { secretName: {{ . }}, defaultMode: 0440 }
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+          volumeMounts: {{- include "message-hub.mounts" . | nindent 12 }}
+      {{- with include "message-hub.volumes" . | trim }}
+      volumes: {{- . | nindent 8 }}
       {{- end }}
   volumeClaimTemplates:
     - metadata:

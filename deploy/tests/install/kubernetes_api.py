@@ -12,7 +12,7 @@ from typing import Any
 VERSION = "1.34"
 # What the chart renders, so that Helm finds each kind.
 KINDS = {
-    "v1": ["ConfigMap", "Secret", "Service"],
+    "v1": ["ConfigMap", "Pod", "Secret", "Service"],
     "apps/v1": ["StatefulSet"],
     "batch/v1": ["Job"],
     "networking.k8s.io/v1": ["NetworkPolicy"],
@@ -48,7 +48,7 @@ class Api(ThreadingHTTPServer):
         metadata = {
             "name": name,
             "namespace": "default",
-            "labels": {"app.kubernetes.io/managed-by": "Helm"},
+            "labels": {"app.kubernetes.io/managed-by": "Helm", "helm.sh/chart": "message-hub-0.4.0"},
             "annotations": {
                 "meta.helm.sh/release-name": release,
                 "meta.helm.sh/release-namespace": "default",
@@ -61,6 +61,11 @@ class Api(ThreadingHTTPServer):
             "/api": {"kind": "APIVersions", "versions": ["v1"]},
             "/apis": {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups()},
             "/api/v1/namespaces/empty/secrets": {"apiVersion": "v1", "kind": "SecretList", "items": []},
+            "/api/v1/namespaces/default/secrets": {
+                "apiVersion": "v1",
+                "kind": "SecretList",
+                "items": [secret],
+            },
             f"/api/v1/namespaces/default/secrets/{name}": secret,
         }
         for version in KINDS:
