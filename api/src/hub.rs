@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::{self, Formats, State};
 use hub_core::error::{FieldError, code};
-use hub_core::id::{RequestId, ServiceName};
+use hub_core::id::{MessageId, RequestId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backups, BreakerPeers, BreakerView, Clock, ClusterControl,
@@ -364,7 +364,7 @@ impl CommitSpan {
 
     fn end(self, accepted: &Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError>) {
         match (accepted.as_deref(), &self.target) {
-            (Ok([Ok(accepted)]), Some(target)) => record_message_attributes(&*self.span, target, accepted),
+            (Ok([Ok(accepted)]), Some(target)) => record_message_attributes(&*self.span, target, accepted.id),
             (Ok(_), _) => {}
             (Err(error), _) => self.span.fail(&Problem::from(error.clone()).code().to_string()),
         }
@@ -372,10 +372,10 @@ impl CommitSpan {
 }
 
 /// Adds the message's attributes to a span.
-pub(crate) fn record_message_attributes(span: &dyn Span, target: &ServiceName, accepted: &Accepted) {
+pub(crate) fn record_message_attributes(span: &dyn Span, target: &ServiceName, id: MessageId) {
     span.set("messaging.system", "message-hub".into());
     span.set("messaging.destination.name", target.as_str().into());
-    span.set("messaging.message.id", accepted.id.to_string().into());
+    span.set("messaging.message.id", id.to_string().into());
 }
 
 /// What can be watched.

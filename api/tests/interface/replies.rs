@@ -51,12 +51,15 @@ async fn a_sender_that_waits_gets_the_reply_and_so_does_its_repeat() {
 }
 
 #[tokio::test]
-async fn a_repeat_does_not_wait_for_a_message_that_is_deleted() {
+async fn a_repeat_says_that_its_message_is_deleted_and_does_not_wait_for_it() {
     let harness = Harness::with_all_modes(|_| {}).await;
     *harness.fakes.store.on_accept.lock() = Some(deliver);
     let fields = json!({"target_service": "stock", "idempotency_key": "k"});
     let first = harness.send("?wait=30", fields.clone()).await.expect(200).json();
     harness.fakes.store.records.lock().clear();
+
+    let plain = harness.send("", fields.clone()).await.expect(202).json();
+    assert_eq!((&plain["id"], &plain["deleted"]), (&first["id"], &json!(true)));
 
     let repeat = harness.send("?wait=30", fields).await.expect(404).rejected(code::NO_MESSAGE);
 

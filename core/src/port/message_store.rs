@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_types::message::AcceptedView;
 
 use crate::delivery::DeadReason;
 use crate::id::{MessageId, ServiceName};
@@ -52,13 +51,6 @@ pub struct Accepted {
     pub created_at: Timestamp,
     /// Whether the key was used before with the same body: nothing new was written.
     pub replayed: bool,
-}
-
-impl From<Accepted> for AcceptedView {
-    fn from(accepted: Accepted) -> Self {
-        let Accepted { id, status, created_at, replayed } = accepted;
-        Self { id, status: status.into(), created_at, replayed }
-    }
 }
 
 /// What an idempotency key was used for.

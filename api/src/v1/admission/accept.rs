@@ -10,6 +10,9 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, NewMessage, Status};
 use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
+use hub_core::time::Timestamp;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -20,8 +23,31 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// How many messages of a repeated batch are read at a time.
 const CONCURRENT_READS: usize = 8;
 
+/// A message that was accepted.
+// The client's type of this name is released, so it cannot get the field `deleted`.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct AcceptedView {
+    /// Its id.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: MessageId,
+    /// Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`.
+    #[schema(value_type = String, example = "pending")]
+    pub status: Status,
+    /// When it was accepted.
+    #[schema(value_type = String, format = DateTime)]
+    pub created_at: Timestamp,
+    /// True when an earlier request with the same key had sent it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub replayed: bool,
+    /// True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is that of the first response.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub deleted: bool,
+}
+
 /// The outcome for one message.
-pub(crate) type AcceptOutcome = Result<Accepted, Problem>;
+pub(crate) type AcceptOutcome = Result<AcceptedView, Problem>;
 
 /// Stores the messages, and returns the outcome of each, in order.
 pub(crate) async fn accept(
@@ -38,15 +64,16 @@ pub(crate) async fn accept(
     let read_error = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
     let mut statuses = statuses.map_err(read_error)?.into_iter();
     let outcomes = results.into_iter().map(|result| {
-        let accepted = result?;
+        let Accepted { id, status, created_at, replayed } = result?;
+        let accepted = AcceptedView { id, status, created_at, replayed, deleted: false };
         if !accepted.replayed {
             return Ok(accepted);
         }
         match statuses.next().flatten() {
-            Some(status) => Ok(Accepted { status, ..accepted }),
+            Some(status) => Ok(AcceptedView { status, ..accepted }),
             // With the status `held`, the sender would commit its work for a message that may have been dropped.
             None if sender_decides => Err(deleted(accepted.id)),
-            None => Ok(accepted),
+            None => Ok(AcceptedView { deleted: true, ..accepted }),
         }
     });
     Ok(outcomes.collect())
@@ -83,6 +110,6 @@ async fn status(
 }
 
 fn deleted(id: MessageId) -> Problem {
-    let detail = "the first message with this Idempotency-Key has ended, and its record was deleted";
+    let detail = "the first message with this Idempotency-Key has ended, and its record was deleted: to send it again, use a new key";
     Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id)
 }

@@ -9,10 +9,10 @@ use hub_core::error::code;
 use hub_core::hold::NOT_ATTACHED;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, IdempotencyKey, NewMessage};
-use hub_core::port::{AcceptMode, Accepted, Consistency, HoldResolution, StoreError};
+use hub_core::port::{AcceptMode, Consistency, HoldResolution, StoreError};
 use hub_core::transaction::{Refused, RequestedPhase, TransactionId};
 
-use super::accept::{AcceptOutcome, accept};
+use super::accept::{AcceptOutcome, AcceptedView, accept};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::submit;
@@ -36,7 +36,7 @@ pub(crate) async fn accept_and_attach(
     mut messages: Vec<NewMessage>,
     next_step: Option<RequestedPhase>,
     deadline: Instant,
-) -> Result<(FoundTransaction, Vec<Accepted>), Problem> {
+) -> Result<(FoundTransaction, Vec<AcceptedView>), Problem> {
     let count = messages.len();
     messages.iter_mut().for_each(|message| bind_to_transaction(message, id));
     let results = accept(hub, messages, AcceptMode::Atomic, deadline).await?;
@@ -66,7 +66,7 @@ pub(crate) async fn accept_and_attach(
 pub(crate) async fn attach(
     hub: &Hub,
     id: TransactionId,
-    accepted: &[Accepted],
+    accepted: &[AcceptedView],
     next_step: Option<RequestedPhase>,
     deadline: Instant,
 ) -> Result<FoundTransaction, Problem> {
@@ -113,7 +113,7 @@ pub(crate) async fn attach_accepted(
     outcomes: &mut [AcceptOutcome],
     deadline: Instant,
 ) {
-    let mut joining: BTreeMap<TransactionId, Vec<Accepted>> = BTreeMap::new();
+    let mut joining: BTreeMap<TransactionId, Vec<AcceptedView>> = BTreeMap::new();
     for (transaction, outcome) in transactions.iter().zip(&*outcomes) {
         if let (Some(id), Ok(accepted)) = (transaction, outcome) {
             joining.entry(*id).or_default().push(accepted.clone());

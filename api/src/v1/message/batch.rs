@@ -339,7 +339,7 @@ fn batch_response(hub: &Hub, outcomes: &[AcceptOutcome]) -> Response {
 
 fn batch_item(outcome: &AcceptOutcome) -> BatchItem<'_> {
     match outcome {
-        Ok(accepted) => BatchItem::Accepted(accepted.clone().into()),
+        Ok(accepted) => BatchItem::Accepted(accepted.clone()),
         Err(problem) => BatchItem::Refused(Box::new(problem.body(None, None))),
     }
 }

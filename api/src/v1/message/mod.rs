@@ -14,8 +14,9 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub use super::admission::AcceptedView;
 pub use batch::{BatchInput, BatchItem, BatchView};
-pub use hub_types::message::{AcceptedView, AttemptView, MessagePage, MessageView, WaitingFor};
+pub use hub_types::message::{AttemptView, MessagePage, MessageView, WaitingFor};
 pub use view::{CancelledView, HeldView};
 
 pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};

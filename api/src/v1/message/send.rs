@@ -13,8 +13,8 @@ use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{MessageInput, NewMessage};
-use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
-use hub_types::message::{AcceptedView, MessageOutcomeView};
+use hub_core::port::{AcceptMode, Consistency, StoreError};
+use hub_types::message::MessageOutcomeView;
 use serde::Serialize;
 
 use super::read::wait_for_end;
@@ -27,8 +27,8 @@ use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::admission::{
-    Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach, check_rate_limits,
-    mark_replayed,
+    AcceptedView, Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach,
+    check_rate_limits, mark_replayed,
 };
 
 /// Extra size of a body, besides content and metadata: for other fields and white space.
@@ -37,7 +37,7 @@ const BODY_SLACK: usize = 64 << 10;
 /// Send a message
 ///
 /// The answer is sent once the message is on stable storage. With an `Idempotency-Key`, the request can be repeated safely:
-/// for 24 hours, the same key and body get the id of the first message, with its present `status`. Repeats count under the rate
+/// for 24 hours by default, the same key and body get the id of the first message, with its present `status`. Repeats count under the rate
 /// limits, like every valid and permitted message. Messages refused by a limit do not count.
 ///
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
@@ -155,7 +155,7 @@ async fn store_message(
     message: NewMessage,
     trace: &Trace,
     deadline: Instant,
-) -> Result<Accepted, Problem> {
+) -> Result<AcceptedView, Problem> {
     let id = message.id;
     let transaction = message.transaction();
     let traced = trace.span.as_ref().map(|span| (span, message.target.clone()));
@@ -168,7 +168,7 @@ async fn store_message(
     };
     let accepted = outcome.inspect_err(|_| hub.metrics.refused.inc())?;
     if let Some((span, target)) = traced {
-        record_message_attributes(&**span, &target, &accepted);
+        record_message_attributes(&**span, &target, accepted.id);
     }
 
     if let Some(transaction) = transaction {
@@ -192,10 +192,10 @@ fn store_problem(id: MessageId, error: StoreError) -> Problem {
 /// whose key has outlived its message.
 async fn reply_response(
     hub: &Hub,
-    accepted: Accepted,
+    accepted: AcceptedView,
     long_poll: &LongPoll<'_>,
 ) -> Result<Response, Problem> {
-    if accepted.replayed && is_deleted(hub, accepted.id).await {
+    if accepted.deleted {
         let detail =
             "an earlier request with this key sent the message; it has ended, and is deleted with its reply";
         return Err(Problem::new(code::NO_MESSAGE, detail).message_id(accepted.id));
@@ -217,20 +217,11 @@ async fn reply_response(
     Ok(accepted_response(&accepted))
 }
 
-/// Whether an accepted message is known to be gone.
-async fn is_deleted(hub: &Hub, id: MessageId) -> bool {
-    let deadline = hub.deadline();
-    hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline))
-        .await
-        .inspect_err(|error| tracing::debug!(%error, "the message of a repeat could not be read"))
-        .is_ok_and(|record| record.is_none())
+fn accepted_response(accepted: &AcceptedView) -> Response {
+    response(StatusCode::ACCEPTED, accepted, &AcceptedView { replayed: false, ..accepted.clone() })
 }
 
-fn accepted_response(accepted: &Accepted) -> Response {
-    response(StatusCode::ACCEPTED, accepted, &AcceptedView { replayed: false, ..accepted.clone().into() })
-}
-
-fn response(status: StatusCode, accepted: &Accepted, view: &impl Serialize) -> Response {
+fn response(status: StatusCode, accepted: &AcceptedView, view: &impl Serialize) -> Response {
     let Ok(bytes) = serde_json::to_vec(view) else { return Problem::internal().into_response() };
     let mut response = Response::new(Body::from(bytes));
     *response.status_mut() = status;

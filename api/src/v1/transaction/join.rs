@@ -27,7 +27,6 @@ use crate::json::{self, Reader};
 use crate::problem::Problem;
 use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
 use crate::v1::control::{ChangeRequest, set_etag};
-use crate::v1::message::AcceptedView;
 use crate::v1::transaction_lookup::{
     FoundTransaction, SCOPES, find, not_active, not_renewable, require_owner, require_visible,
 };
@@ -215,8 +214,7 @@ pub(super) async fn attach(
     let joined = accept_and_attach(&hub, id, messages, None, deadline).await;
     rate_limits.add_headers(joined.map(|(found, accepted)| {
         let is_repeat = accepted.iter().all(|message| message.replayed);
-        let messages = accepted.into_iter().map(AcceptedView::from).collect();
-        let view = AttachedView { id, version: found.transaction.version, messages };
+        let view = AttachedView { id, version: found.transaction.version, messages: accepted };
         let mut response = found.respond(&hub, (StatusCode::ACCEPTED, Json(view)));
         if is_repeat {
             mark_replayed(&mut response);
