@@ -241,7 +241,9 @@ impl Setting for HistoryLimit {
         if raw.text().eq_ignore_ascii_case("auto") {
             return Ok(Self::Auto);
         }
-        match ByteSize::parse(raw).map_err(|problem| format!("{problem}; or write auto"))? {
+        match ByteSize::parse(raw)
+            .map_err(|problem| format!("{problem}; or write auto, or 0 for no limit"))?
+        {
             ByteSize(0) => Ok(Self::Unlimited),
             ByteSize(bytes) => Ok(Self::Bytes(bytes)),
         }
