@@ -1,4 +1,4 @@
-//! The differences between the three servers.
+//! The differences between the servers.
 
 /// User, password and database of every test server. They listen only on loopback.
 pub(crate) const LOGIN: &str = "message_hub";
@@ -11,6 +11,8 @@ pub(crate) const NODE: &str = "rabbit@localhost";
 pub enum Kind {
     /// PostgreSQL 17, or the version in [`crate::POSTGRES_VERSION`].
     Postgres,
+    /// PostgreSQL 17 with a standby, behind PgBouncer in transaction mode. Its container has the command `ha` for a failover.
+    PostgresHa,
     /// RabbitMQ 4.
     RabbitMq,
     /// Redis 8, with a password and an append-only file.
@@ -22,6 +24,7 @@ impl Kind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
+            Self::PostgresHa => "postgres-ha",
             Self::RabbitMq => "rabbitmq",
             Self::Redis => "redis",
         }
@@ -31,6 +34,7 @@ impl Kind {
     pub(crate) fn tag(self) -> String {
         match self {
             Self::Postgres => std::env::var(crate::POSTGRES_VERSION).unwrap_or_else(|_| "17".to_owned()),
+            Self::PostgresHa => "17".to_owned(),
             Self::RabbitMq => "4".to_owned(),
             Self::Redis => "8".to_owned(),
         }
@@ -39,7 +43,7 @@ impl Kind {
     /// The port on which it listens inside its container.
     pub(crate) fn inner_port(self) -> u16 {
         match self {
-            Self::Postgres => 5432,
+            Self::Postgres | Self::PostgresHa => 5432,
             Self::RabbitMq => 5672,
             Self::Redis => 6379,
         }
@@ -48,7 +52,7 @@ impl Kind {
     /// The folder inside its container that outlives its process.
     pub(crate) fn data_dir(self) -> &'static str {
         match self {
-            Self::Postgres => "/var/lib/postgresql/data",
+            Self::Postgres | Self::PostgresHa => "/var/lib/postgresql/data",
             Self::RabbitMq => "/var/lib/rabbitmq",
             Self::Redis => "/data",
         }
@@ -56,7 +60,7 @@ impl Kind {
 
     pub(crate) fn environment(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::Postgres => {
+            Self::Postgres | Self::PostgresHa => {
                 &[("POSTGRES_USER", LOGIN), ("POSTGRES_PASSWORD", LOGIN), ("POSTGRES_DB", LOGIN)]
             }
             Self::RabbitMq => &[
@@ -72,6 +76,7 @@ impl Kind {
     pub(crate) fn command(self) -> &'static [&'static str] {
         match self {
             Self::Postgres => &["postgres", "-c", "max_connections=300"],
+            Self::PostgresHa => &["start"],
             Self::RabbitMq => &[],
             Self::Redis => &["redis-server", "--requirepass", LOGIN, "--appendonly", "yes"],
         }
@@ -80,7 +85,7 @@ impl Kind {
     /// The database, virtual host or database number that exists from the start, as written in a URL.
     pub(crate) fn default_namespace(self) -> &'static str {
         match self {
-            Self::Postgres => LOGIN,
+            Self::Postgres | Self::PostgresHa => LOGIN,
             Self::RabbitMq => "%2f",
             Self::Redis => "0",
         }
@@ -89,7 +94,9 @@ impl Kind {
     /// The URL of `namespace` on the server behind `port`.
     pub(crate) fn url(self, port: u16, namespace: &str) -> String {
         match self {
-            Self::Postgres => format!("postgres://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{namespace}"),
+            Self::Postgres | Self::PostgresHa => {
+                format!("postgres://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{namespace}")
+            }
             Self::RabbitMq => format!("amqp://{LOGIN}:{LOGIN}@127.0.0.1:{port}/{namespace}"),
             Self::Redis => format!("redis://:{LOGIN}@127.0.0.1:{port}/{namespace}"),
         }

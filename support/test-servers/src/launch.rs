@@ -77,7 +77,7 @@ impl<'a> ContainerSpec<'a> {
                 Err(error) => {
                     let image = format!("message-hub/{}:{}", self.kind.name(), self.kind.tag());
                     return Err(error).with_context(|| {
-                        format!("{image} does not start (`deploy/servers images` makes it)")
+                        format!("{image} does not start (`deploy/servers test-images` makes it)")
                     });
                 }
             }

@@ -27,7 +27,7 @@ async fn first_response_byte(kind: Kind, port: u16) -> std::io::Result<u8> {
 fn greeting(kind: Kind) -> Vec<u8> {
     match kind {
         // Length, protocol 3.0, parameters.
-        Kind::Postgres => {
+        Kind::Postgres | Kind::PostgresHa => {
             let parameters = format!("user\0{LOGIN}\0database\0{LOGIN}\0\0");
             let length = u32::try_from(8 + parameters.len()).unwrap_or(u32::MAX);
             [&length.to_be_bytes()[..], &[0, 3, 0, 0], parameters.as_bytes()].concat()
@@ -41,7 +41,7 @@ fn means_ready(kind: Kind, response: u8) -> bool {
     response
         == match kind {
             // It asks for the password. While it starts or recovers, it answers E.
-            Kind::Postgres => b'R',
+            Kind::Postgres | Kind::PostgresHa => b'R',
             // A method frame: Connection.Start.
             Kind::RabbitMq => 1,
             // +OK. While it loads its data, it answers -LOADING.

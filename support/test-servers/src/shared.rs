@@ -96,7 +96,7 @@ fn arguments(kind: Kind) -> &'static [&'static str] {
     match kind {
         // No data outlives the run. Several clusters use it at the same time, each with dozens of connections. Autovacuum would
         // visit the databases of all earlier tests once a minute.
-        Kind::Postgres => {
+        Kind::Postgres | Kind::PostgresHa => {
             &["--fsync=off", "--full_page_writes=off", "--max_connections=600", "--autovacuum_naptime=1d"]
         }
         Kind::RabbitMq => &[],
@@ -123,7 +123,7 @@ async fn create_namespace(engine: &Engine, kind: Kind, container: &str) -> anyho
     let process = Owner::current()?.label().replace(':', "_");
     let name = format!("test_{process}_{}", NEXT.fetch_add(1, Ordering::Relaxed));
     match kind {
-        Kind::Postgres => {
+        Kind::Postgres | Kind::PostgresHa => {
             engine.exec(container, &["createdb", "-U", LOGIN, &name]).await?;
             Ok(name)
         }

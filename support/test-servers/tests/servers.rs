@@ -7,7 +7,9 @@ use hub_test_servers::{Kind, Namespace, Server};
 /// Stores something that the server must keep.
 async fn put(kind: Kind, server: &Server) -> anyhow::Result<()> {
     match kind {
-        Kind::Postgres => server.sql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (7)").await?,
+        Kind::Postgres | Kind::PostgresHa => {
+            server.sql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (7)").await?
+        }
         Kind::RabbitMq => return server.admin().add_virtual_host("kept").await,
         Kind::Redis => {
             server.redis(&["SET", "kept", "7"]).await?;
@@ -20,7 +22,9 @@ async fn put(kind: Kind, server: &Server) -> anyhow::Result<()> {
 
 async fn is_there(kind: Kind, server: &Server) -> anyhow::Result<bool> {
     let seen = match kind {
-        Kind::Postgres => server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'kept'").await?,
+        Kind::Postgres | Kind::PostgresHa => {
+            server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'kept'").await?
+        }
         Kind::RabbitMq => server.admin().virtual_hosts().await?.join("\n"),
         Kind::Redis => server.redis(&["EXISTS", "kept"]).await?,
     };
