@@ -306,9 +306,13 @@ fn print_restored(restored: &Restored, data: &Path) {
         ));
     }
     if let Some(database) = &header.database {
+        let position = match database.wal.as_str() {
+            "" => "the server did not tell its log position".to_owned(),
+            wal => format!("log position {wal}, timeline {}", database.timeline),
+        };
         output::note(&format!(
-            "the messages are in the database {}: restore it to {} or a little later (log position {}, timeline {})",
-            database.id, database.at, database.wal, database.timeline,
+            "the messages are in the database {}: restore it to {} or a little later ({position})",
+            database.id, database.at,
         ));
     }
 }

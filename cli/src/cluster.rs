@@ -53,7 +53,7 @@ enum Command {
         #[arg(long)]
         finish: bool,
     },
-    /// Start deliveries and health checks of a cluster that was restored from a backup.
+    /// Start deliveries and health checks of a cluster that was restored from a backup, or acknowledge a data loss.
     Resume,
     /// Check whether a node can stop without the loss of the majority. Exit code 3 if not.
     Quorum {
@@ -190,12 +190,16 @@ async fn resume(client: &Client) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Resumed {
         resumed: bool,
+        #[serde(default)]
+        data_loss_acknowledged: bool,
         transactions_paused: bool,
     }
     let response = client.send(Call::post("/api/v1/cluster/resume")).await?;
-    let Resumed { resumed, transactions_paused } = response.json()?;
+    let Resumed { resumed, data_loss_acknowledged, transactions_paused } = response.json()?;
     output::note(if resumed {
         "resumed: messages are delivered"
+    } else if data_loss_acknowledged {
+        "the data loss is acknowledged; stuck sagas stay stuck until you settle them"
     } else {
         "nothing to do: the cluster already delivers messages"
     });

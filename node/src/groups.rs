@@ -12,6 +12,7 @@ use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::StoreChecks;
 use hub_node_workers::worker::breaker;
 use hub_node_workers::worker::delivery::Handle;
+use hub_node_workers::worker::markers::Markers;
 use hub_raft::{ControlGroup, Group, View};
 use hub_storage::sqlite::{Reader, SqliteMachine};
 use tokio::sync::watch;
@@ -90,6 +91,8 @@ pub(crate) struct MessagePlane {
     pub store_status: Reloadable<Option<StoreStatus>>,
     /// Projections for programs that query the database; `None` if there is none.
     pub projections: Option<Projections>,
+    /// Shows whether a database has lost writes.
+    pub markers: Markers,
     /// The checks of the store, and of the split-brain detector.
     pub checks: StoreChecks,
 }
@@ -107,9 +110,10 @@ impl MessagePlane {
             reader,
             store_status: _,
             projections,
+            markers,
             checks,
         } = self;
-        drop((store, transactions, audit, queue, consumers, reader, projections, checks));
+        drop((store, transactions, audit, queue, consumers, reader, projections, markers, checks));
         if let Some(group) = group {
             group.shutdown().await;
         }

@@ -34,6 +34,8 @@ struct PeerStatus {
     received_at: Instant,
     applied: BTreeMap<String, u64>,
     logged: BTreeMap<String, u64>,
+    /// The groups in which it leads or follows a leader that has a majority.
+    led_groups: BTreeSet<String>,
     tls: Mode,
     troubles: Vec<Trouble>,
 }
@@ -73,6 +75,12 @@ impl Peers {
     #[must_use]
     pub fn logged(&self, node: NodeId) -> BTreeMap<String, u64> {
         self.statuses.lock().get(&node).map(|status| status.logged.clone()).unwrap_or_default()
+    }
+
+    /// Whether a node has a leader in this group, as last reported.
+    #[must_use]
+    pub fn has_leader(&self, node: NodeId, group: &str) -> bool {
+        self.statuses.lock().get(&node).is_some_and(|status| status.led_groups.contains(group))
     }
 
     /// A node's mode of encryption between nodes, as last reported; `None` if it has not answered yet.
@@ -131,13 +139,17 @@ impl Peers {
 
         let votes = !reply.leaving && reply.groups.len() >= self.transport.inner.groups().len();
         let logged = reply.groups.iter().map(|group| (group.group.clone(), group.last_log_index)).collect();
+        let led_groups =
+            reply.groups.iter().filter(|group| group.leader != 0).map(|group| group.group.clone()).collect();
         let applied = reply.groups.into_iter().map(|group| (group.group, group.applied_index)).collect();
         let received_at = self.transport.inner.clock.instant();
         let tls = reply.tls.parse().unwrap_or_default();
         self.transport.inner.record_tls_mode(node, tls);
         let trouble_from_proto = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };
         let troubles = reply.troubles.into_iter().map(trouble_from_proto).collect();
-        self.statuses.lock().insert(node, PeerStatus { received_at, applied, logged, tls, troubles });
+        self.statuses
+            .lock()
+            .insert(node, PeerStatus { received_at, applied, logged, led_groups, tls, troubles });
         votes
     }
 

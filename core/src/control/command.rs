@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BreakerCommand, Formats, JobCommand, SagaCommand, ScheduleCommand, TopicCommand, TransactionCommand,
+    BreakerCommand, DatabaseCommand, Formats, JobCommand, SagaCommand, ScheduleCommand, TopicCommand,
+    TransactionCommand,
 };
 use crate::breaker;
 use crate::delivery::RetryPolicy;
@@ -341,9 +342,12 @@ pub enum Command {
     /// A command about a schedule.
     Schedule(ScheduleCommand),
     /// Ends the restore hold of a restored cluster, which then calls targets, instances and participants. Replies with `Done`.
-    /// Only a cluster under a restore hold gets this command, and every version that can be part of one can read it.
+    /// Without a hold, it acknowledges a data loss. Only a cluster with one of the two gets this command, and every version that
+    /// can be part of one can read it.
     Resume,
     /// Makes the cluster write these formats from now on. Replies with `Done`, or with `Refused(Invalid)` while a node runs a
     /// version that cannot read them. Such a version could not read this command either.
     FinishUpgrade(Formats),
+    /// A command about an external database.
+    Database(DatabaseCommand),
 }

@@ -6,8 +6,8 @@ use uuid::Uuid;
 use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
-    Command, Formats, Refusal, Reply, State, breakers, decisions, formats, jobs, members, pauses, sagas,
-    schedules, services, topics, transactions,
+    Command, Formats, Refusal, Reply, State, breakers, database, decisions, formats, jobs, members, pauses,
+    sagas, schedules, services, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -119,10 +119,13 @@ impl Machine {
             Command::Topic(command) => topics::apply(state, command),
             Command::Saga(command) => sagas::apply(state, command),
             Command::Schedule(command) => schedules::apply(state, command),
+            Command::Database(command) => database::apply(state, cx, command),
             Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
             Command::Resume => {
                 if state.restore_hold.take().is_some() {
                     transactions::extend_deadlines(state, Timestamp::EPOCH);
+                } else {
+                    state.database.loss = None;
                 }
                 Ok(CachedReply::Done)
             }

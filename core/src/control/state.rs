@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
-use super::{Formats, Member, RestoreHold, ServiceRecoveries};
+use super::{DatabaseState, Formats, Member, RestoreHold, ServiceRecoveries};
 use crate::breaker::{Config, Record};
 use crate::id::{InstanceId, MessageId, NodeId, ScheduleName, ServiceName};
 use crate::job::Jobs;
@@ -71,6 +71,9 @@ pub struct State {
     pub origins: Arc<[u128]>,
     /// Set when a cluster is restored; an operator ends it.
     pub restore_hold: Option<RestoreHold>,
+    /// The marker of an external database, and what that has lost.
+    #[serde(default)]
+    pub database: DatabaseState,
     /// Services that came back after an outage.
     #[serde(skip)]
     pub recoveries: ServiceRecoveries,

@@ -70,7 +70,10 @@ fn check_decision(record: &Transaction, decision: &Decision, settled: bool) -> R
         (Outcome::Aborted, Reason::VotedNo { branch }) => {
             ensure(record.branch(branch).is_some_and(refused), || format!("{branch} did not vote no"))?;
         }
-        (Outcome::Aborted, Reason::TimedOut { .. } | Reason::RolledBack { .. }) => {
+        (
+            Outcome::Aborted,
+            Reason::TimedOut { .. } | Reason::RolledBack { .. } | Reason::MessageLost { .. },
+        ) => {
             ensure(!record.branches.iter().any(refused), || "a vote of no was ignored".into())?;
         }
         (outcome, reason) => return Err(format!("{} because of {reason:?}", outcome.as_str())),

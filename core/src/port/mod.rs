@@ -10,6 +10,7 @@ mod consumer_queue;
 mod consumers;
 mod delivery;
 mod health;
+mod markers;
 mod message_replicas;
 mod message_store;
 mod replicator;
@@ -38,6 +39,7 @@ pub use health::{
     CheckReport, CheckResult, HealthPeers, HealthReports, HealthResponder, HeartbeatError, Heartbeats,
     PeerQueryError,
 };
+pub use markers::{ControlReader, MarkerStatus, MarkerStore};
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
     AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, Backlog, BacklogBound, BacklogLimits,

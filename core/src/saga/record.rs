@@ -69,7 +69,7 @@ pub enum StuckReason {
     ActionFailed,
     /// A compensation has failed.
     CompensationFailed,
-    /// The cluster was restored or recovered, so the saga may have gone further than this state knows.
+    /// The cluster was restored or recovered, or its database went back in time. The saga may have gone further than the hub knows.
     Restored,
 }
 

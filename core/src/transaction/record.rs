@@ -132,6 +132,11 @@ pub enum Reason {
         /// The caller that asked for it.
         by: Arc<str>,
     },
+    /// The store no longer has one of its messages.
+    MessageLost {
+        /// That message.
+        message: MessageId,
+    },
 }
 
 impl Reason {
@@ -143,6 +148,7 @@ impl Reason {
             Self::VotedNo { .. } => "voted_no",
             Self::TimedOut { .. } => "timed_out",
             Self::RolledBack { .. } => "rolled_back",
+            Self::MessageLost { .. } => "message_lost",
         }
     }
 }

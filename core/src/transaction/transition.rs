@@ -202,6 +202,13 @@ impl Transaction {
         }
     }
 
+    /// Rolls back, because a commit could not send this message. A decided transaction does not change.
+    pub fn lose_message(&mut self, message: MessageId, cx: Context) {
+        if self.decision().is_none() {
+            self.decide(Outcome::Aborted, Reason::MessageLost { message }, cx);
+        }
+    }
+
     /// Records votes: all, or one no. Returns whether they suffice. If the transaction [may be decided](Self::may_be_decided), no
     /// votes mean that its participants were asked, and none knows a decision. From then on it is like any other, with as much
     /// time as at the start of its phase.

@@ -71,7 +71,7 @@ pub struct DatabasePosition {
     pub server: String,
     /// The server's time.
     pub at: Timestamp,
-    /// How far it had written its log: `pg_current_wal_lsn()`.
+    /// How far it had written its log: `pg_current_wal_lsn()`. Empty if the server refused that: earlier versions require the field.
     pub wal: String,
     /// On which timeline.
     pub timeline: u32,

@@ -126,12 +126,13 @@ impl BackupSource {
         let found = postgres::position(url, deadline).await.map_err(|error| {
             BackupError::Store(StoreError::Unavailable { reason: error.to_string(), retryable: true })
         })?;
+        let (wal, timeline) = found.wal.unwrap_or_default();
         Ok(Some(DatabasePosition {
             id: Uuid::from_u128(found.id),
             server: found.server,
             at: found.clock,
-            wal: found.wal,
-            timeline: found.timeline,
+            wal,
+            timeline,
         }))
     }
 }

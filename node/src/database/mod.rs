@@ -35,6 +35,7 @@ pub const fn code_of(error: &SetupError) -> Code {
         SetupError::SchemaTooNew { .. } => code::DATABASE_NEWER,
         SetupError::MigrationMismatch(_) | SetupError::ForeignTables(_) => code::DATABASE_FOREIGN,
         SetupError::UnfinishedCopy => code::COPY_UNFINISHED,
+        SetupError::PreparedStatements(_) => code::DATABASE_POOLER,
         SetupError::Denied(_) => code::DATABASE_RIGHTS,
     }
 }

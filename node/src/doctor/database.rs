@@ -35,7 +35,8 @@ pub(super) async fn diagnose(config: &Config) -> (Vec<Finding>, Vec<ServiceName>
 }
 
 fn check_server(report: &Report) -> Finding {
-    let found = format!("PostgreSQL {} answers", report.server);
+    let way = if report.pooled { " through a pooler" } else { "" };
+    let found = format!("PostgreSQL {} answers{way}", report.server);
     if report.read_only {
         let found = format!("{found}, but takes no writes: it is a standby, or was made read-only");
         return Finding::failing(PART, code::DATABASE_SILENT, found);
@@ -77,9 +78,17 @@ fn check_migrations(report: &Report) -> Finding {
 fn check_failover(report: &Report) -> Option<Finding> {
     match (report.synchronous, report.standbys) {
         _ if report.read_only => None,
-        (true, _) => {
-            Some(Finding::ok(PART, "a message is acknowledged once a standby has it: a failover loses none"))
-        }
+        _ if !report.fsync => Some(Finding::degraded(
+            PART,
+            "the server does not sync its commits: a power cut may lose messages that were acknowledged",
+            "set fsync = on on the server",
+        )),
+        // Only a probe write that has committed shows that a standby confirms writes.
+        (true, _) if report.write_problem.is_some() || report.pending_migrations > 0 => None,
+        (true, _) => Some(Finding::ok(
+            PART,
+            "a message is acknowledged once a synchronous standby has it: a failover to that one loses none",
+        )),
         (false, 0) => {
             Some(Finding::ok(PART, "no standby follows the server: the messages are on its disk alone"))
         }

@@ -119,7 +119,8 @@ fn start_drivers(
     };
     let archive = Arc::clone(&groups.messages.transactions);
     let retention = context.settings.select(|config| config.messages.retention);
-    let sagas = SagaDriver::new(ports.clone(), archive, watcher, retention, &context.registry)?;
+    let markers = groups.messages.markers.clone();
+    let sagas = SagaDriver::new(ports.clone(), archive, watcher, retention, markers, &context.registry)?;
     let schedules = ScheduleDriver::new(ports, &context.registry)?;
     context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("sagas") }, sagas);
     context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("schedules") }, schedules);

@@ -109,7 +109,12 @@ pub(crate) fn start(
     let audit_retention = context.settings.select(|config| config.messages.audit_retention);
     let dead_letters = context.settings.select(|config| config.messages.dead_letters());
     let slots = handle.clone();
-    let sweeper = sweeper::Options { retention, audit_retention, dead_letters, ..Default::default() }
+    let mut sweeper = sweeper::Options { retention, audit_retention, dead_letters, ..Default::default() };
+    // A sweep of the built-in store is a log entry, which all other writes wait for.
+    if context.config.postgres.url.is_some() {
+        sweeper.max_limit = 32_000;
+    }
+    let sweeper = sweeper
         .build(sweeper::Ports {
             store: ports.store,
             audit: ports.audit,

@@ -11,6 +11,7 @@ use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::disk_check;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::delivery::Handle;
+use hub_node_workers::worker::markers::Markers;
 use hub_raft::{ControlGroup, RepairRpc, Transport};
 use hub_storage::sqlite::{self, Feed, StoreOptions, StorePorts};
 use tokio::sync::watch;
@@ -130,6 +131,7 @@ pub(crate) async fn open(
         reader: Some(reader),
         store_status,
         projections: None,
+        markers: Markers::default(),
         checks,
     })
 }

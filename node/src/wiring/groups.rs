@@ -60,7 +60,7 @@ pub(super) async fn open(
     let mut messages = match database {
         Some(database) => {
             disk::watch_log(context, transport, folder);
-            postgres::open(context, database, transport, state.clone(), &delivery).await?
+            postgres::open(context, database, transport, &control, state.clone(), &delivery).await?
         }
         None => embedded::open(context, folder, transport, &control, state.clone(), &delivery).await?,
     };
@@ -148,6 +148,10 @@ impl<M: StateMachine> GroupAdmin for GroupControl<M> {
 
     fn has_lost_majority(&self) -> bool {
         self.0.has_lost_majority()
+    }
+
+    fn has_had_leader_contact(&self) -> bool {
+        self.0.has_had_leader_contact()
     }
 
     async fn transfer(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, ClusterError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::NodeId;
-use hub_core::port::Trouble;
+use hub_core::port::{Group, Trouble};
 use hub_core::time::ClockSample;
 use hub_node_workers::clock::PeerClocks;
 use hub_node_workers::control_port;
@@ -39,6 +39,10 @@ impl control_port::Peers for TransportPeers {
 
     fn logged(&self, node: NodeId) -> BTreeMap<String, u64> {
         self.0.logged(node)
+    }
+
+    fn has_leader(&self, node: NodeId, group: Group) -> bool {
+        self.0.has_leader(node, group.as_str())
     }
 
     fn tls(&self, node: NodeId) -> Option<&'static str> {

@@ -1,13 +1,18 @@
 //! PostgreSQL as the message store. No Raft group is involved.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use hub_core::control::State;
+use async_trait::async_trait;
+use hub_core::control::{Formats, State};
+use hub_core::port::{ControlReader, ReadError, Replicator as _};
 use hub_node_workers::control_port::log_disk_check;
 use hub_node_workers::drainable_queue::DrainableQueue;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::delivery::Handle;
-use hub_raft::Transport;
+use hub_node_workers::worker::driver;
+use hub_node_workers::worker::markers::{MarkerWriter, Markers};
+use hub_raft::{ControlGroup, Transport};
 use hub_storage::postgres::{self, Outbox, PgTransactionProjection, Ports};
 use hub_storage::rabbitmq::Broker;
 use secrecy::SecretString;
@@ -31,6 +36,7 @@ pub(crate) async fn open(
     context: &NodeContext,
     database: Database,
     transport: &Transport,
+    control: &ControlGroup,
     state: watch::Receiver<State>,
     slots: &Handle,
 ) -> Result<MessagePlane, CodedError> {
@@ -55,6 +61,7 @@ pub(crate) async fn open(
         ids: Arc::clone(&context.ids),
         slots: Arc::new(slots.clone()),
         outbox: publisher.clone().map(|publisher| Arc::new(publisher) as Arc<dyn Outbox>),
+        control: Some(Arc::new(LinearizableState { control: control.clone(), state: state.clone() })),
         metrics: postgres::Metrics::register(&context.registry).map_err(metrics_error)?,
     };
     let (service, store) = options(context, url).build(ports).map_err(coded_error)?;
@@ -65,6 +72,7 @@ pub(crate) async fn open(
     let monitor = database.monitor(store.clone());
     context.tasks.spawn_once(task("database", OnCancel::Drop), |_| async move { Ok(monitor.await?) });
     let store = Arc::new(store);
+    let markers = start_markers(context, control, state.clone(), &store).map_err(metrics_error)?;
     let queue = match broker {
         Some(broker) => rabbitmq::attach(context, broker, &store),
         None => Arc::clone(&store) as _,
@@ -85,8 +93,53 @@ pub(crate) async fn open(
         reader: None,
         store_status: None.into(),
         projections: Some(projections),
+        markers,
         checks: Arc::new(checks),
     })
+}
+
+fn start_markers(
+    context: &NodeContext,
+    control: &ControlGroup,
+    state: watch::Receiver<State>,
+    store: &Arc<postgres::Store>,
+) -> Result<Markers, prometheus::Error> {
+    let ports = driver::Ports {
+        registry: state,
+        control: Arc::new(control.clone()),
+        store: Arc::clone(store) as _,
+        queue: Arc::clone(store) as _,
+        max_age: context.settings.select(|config| config.messages.max_age),
+        clock: context.dyn_clock(),
+        stats: context.stats.clone(),
+    };
+    let retention = context.settings.select(|config| config.messages.retention);
+
+    let (writer, markers) = MarkerWriter::new(
+        ports,
+        Arc::clone(store) as _,
+        Arc::clone(&context.ids),
+        retention,
+        &context.registry,
+    )?;
+    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("markers", OnCancel::Drop) }, writer);
+    Ok(markers)
+}
+
+/// Reads the control state behind a read barrier, once the cluster writes markers.
+struct LinearizableState {
+    control: ControlGroup,
+    state: watch::Receiver<State>,
+}
+
+#[async_trait]
+impl ControlReader for LinearizableState {
+    async fn read(&self, deadline: Instant) -> Result<State, ReadError> {
+        if self.state.borrow().formats >= Formats::V0_4 {
+            self.control.read_barrier(deadline).await?;
+        }
+        Ok(self.state.borrow().clone())
+    }
 }
 
 fn options(context: &NodeContext, url: SecretString) -> postgres::Options {

@@ -37,6 +37,7 @@ pub(crate) fn start(
         registry: groups.state.clone(),
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.transactions),
+        markers: groups.messages.markers.clone(),
         outbound: outbound::client(context, Arc::new(targets.clone()))?,
         breakers: groups.breakers.clone(),
         clock: context.dyn_clock(),

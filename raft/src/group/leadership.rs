@@ -27,6 +27,7 @@ pub(super) struct LeaderContact {
     epoch: Instant,
     /// When the leader was last heard from, in milliseconds after `begin`.
     last_contact_ms: AtomicU64,
+    has_had_contact: AtomicBool,
     quorum_lost: AtomicBool,
     /// The group accepts no more writes.
     closed: AtomicBool,
@@ -43,6 +44,7 @@ impl LeaderContact {
         Self {
             epoch: now,
             last_contact_ms: AtomicU64::new(0),
+            has_had_contact: AtomicBool::new(false),
             quorum_lost: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             resigned_term: AtomicU64::new(0),
@@ -53,6 +55,7 @@ impl LeaderContact {
 
     /// Records that the leader was heard from at `now`.
     pub(super) fn record(&self, now: Instant) {
+        self.has_had_contact.store(true, Ordering::Relaxed);
         let millis = now.saturating_duration_since(self.epoch).as_millis();
         self.last_contact_ms.fetch_max(u64::try_from(millis).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -181,6 +184,13 @@ impl<M: StateMachine> Group<M> {
         self.core.leader_contact.is_quorum_lost()
     }
 
+    /// Whether a leader has reached this node since its start, or it has led itself. The leader that it names may be only the one
+    /// that it remembers.
+    #[must_use]
+    pub fn has_had_leader_contact(&self) -> bool {
+        self.core.leader_contact.has_had_contact.load(Ordering::Relaxed)
+    }
+
     /// Refuses every write, as if there were no leader, until the process ends.
     pub fn close(&self) {
         self.core.leader_contact.closed.store(true, Ordering::Relaxed);
@@ -209,6 +219,7 @@ pub(super) async fn watch_leadership<M: StateMachine>(
         if (current.term, current.leader) != (seen.term, seen.leader) {
             (seen, since) = (current, instant);
         }
+        core.leader_contact.has_had_contact.fetch_or(current.ready, Ordering::Relaxed);
         let is_unready_leader = current.leader == Some(core.transport.node()) && !current.ready;
         let confirmed_at = core.confirmed_at(current.term).map_or(instant, |at| at.max(since));
         let left = contact_timeout.saturating_sub(instant.saturating_duration_since(confirmed_at));

@@ -41,10 +41,6 @@ const RETAIN: &str = "WITH gone AS (DELETE FROM circuit_breaker_state c WHERE NO
 /// The number of rows, the newest revision of this generation, and whether any row is of a later state.
 const INSPECT: &str = "SELECT count(*) AS count, coalesce(max(revision) FILTER (WHERE generation = $2::int8), 0) AS newest, \
       coalesce(bool_or((generation, revision) > ($2::int8, $1::int8)), false) AS superseded FROM circuit_breaker_state";
-/// Another session may have locked the table: a write then gives up soon and is repeated later. It does not wait for standbys
-/// either.
-pub(super) const SESSION_SETTINGS: &str = "SET lock_timeout = '1s'; SET synchronous_commit = local";
-
 /// Writes the projection over a connection of its own, so that a locked table delays no message.
 pub struct PgBreakerProjection {
     pool: PoolHandle,
@@ -59,8 +55,8 @@ impl PgBreakerProjection {
     /// # Errors
     /// [`SetupError::Url`].
     pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
-        let pool = Pool::new(Connector::new(url)?, 1, clock).with_session_settings(SESSION_SETTINGS);
-        let pool = PoolHandle::new(&Arc::new(pool), 1);
+        let pool = Pool::new(Connector::new(url)?, 1, clock);
+        let pool = PoolHandle::new(&Arc::new(pool), 1).for_projection();
         Ok(Self { pool, generation: generation.cast_signed(), written: AtomicI64::new(0) })
     }
 }

@@ -12,11 +12,12 @@ use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
-use super::error::{PgError, execute_command, with_deadline};
+use super::error::{PgError, with_deadline};
 use super::inner::Inner;
+use super::session::Isolation;
 use super::signals::UnusedClaim;
 use super::tables::messages;
-use super::{clock_offset, row};
+use super::{clock_offset, row, saga_fence};
 
 pub(super) static CLAIM: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim.sql"), claimed_columns = claimed_columns()));
@@ -180,13 +181,15 @@ pub(super) async fn grant(
     leases: &[Duration],
 ) -> Result<Vec<Claimed>, StoreError> {
     let started = inner.ports.clock.now();
-    run_in_transaction(inner, deadline, query, |row| {
+    let claimed = run_in_transaction(inner, deadline, query, |row| {
         let ordinal: i64 = row::get(row, "ordinal")?;
         let at = usize::try_from(ordinal - 1).unwrap_or(usize::MAX);
         let lease = leases.get(at).copied().unwrap_or_default();
         read_claimed(row, started.plus(lease))
     })
-    .await
+    .await?;
+
+    Ok(saga_fence::filter(inner, claimed, deadline).await)
 }
 
 /// Runs a claiming statement in a transaction, so that the claims to release are known if the commit is not confirmed.
@@ -197,10 +200,9 @@ async fn run_in_transaction(
     read: impl Fn(&PgRow) -> Result<Claimed, PgError> + Send,
 ) -> Result<Vec<Claimed>, StoreError> {
     let during = "claiming messages";
-    let mut guard = inner.work.acquire(deadline).await?;
+    let mut guard = inner.work.begin(Isolation::ReadCommitted, deadline).await?;
     let connection = guard.connection();
     let granted = async {
-        execute_command(connection, during, deadline, "BEGIN").await?;
         let rows = with_deadline(during, deadline, query.fetch_all(&mut *connection)).await?;
         let claimed = rows.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         // One statement makes all its claims at the same time.
@@ -209,11 +211,11 @@ async fn run_in_transaction(
     };
     let (claimed, claimed_at) = match granted.await {
         Ok(claimed) => claimed,
-        Err(error) => return guard.release_after_transaction(Err(error)).map_err(PgError::into_read_error),
+        Err(error) => return guard.finish(Err(error)).await.map_err(PgError::into_read_error),
     };
-    let committed = execute_command(connection, during, deadline, "COMMIT").await;
-    match guard.release_after_transaction(committed) {
-        Ok(_) => Ok(claimed),
+
+    match guard.finish(Ok(())).await {
+        Ok(()) => Ok(claimed),
         Err(error) => {
             inner
                 .signals

@@ -13,8 +13,9 @@ use sqlx::query::Query;
 use uuid::Uuid;
 
 use super::clock_offset::ClockOffset;
-use super::error::{PgError, execute_command, with_deadline};
+use super::error::{PgError, with_deadline};
 use super::inner::Inner;
+use super::session::Isolation;
 use super::{promoter, row};
 
 /// Counts every attempt that the target may have seen, whether or not it answered.
@@ -187,23 +188,20 @@ async fn try_execute(
     request: RequestId,
     deadline: Instant,
 ) -> Result<CommandOutcome, PgError> {
-    let during = "changing a message";
     let shard = inner.shards.acquire();
-    let mut guard = inner.work.acquire(deadline).await?;
+    let mut guard = inner.work.begin(Isolation::ReadCommitted, deadline).await?;
     let connection = guard.connection();
     let work = async {
-        execute_command(connection, during, deadline, "BEGIN").await?;
         let locked = lock_rows(connection, &*inner.ports.clock, id, deadline).await?;
         let has_ordering_key = locked.as_ref().is_some_and(|rows| rows.has_ordering_key);
         let done = match locked {
             Some(rows) => apply(connection, command, rows, (id, request, shard.number), deadline).await?,
             None => CommandOutcome::NotFound,
         };
-        execute_command(connection, during, deadline, "COMMIT").await?;
         Ok((done, has_ordering_key))
     };
     let done = work.await;
-    let (done, has_ordering_key) = guard.release_after_transaction(done)?;
+    let (done, has_ordering_key) = guard.finish(done).await?;
     inner.shards.release(shard);
     if has_ordering_key {
         promoter::promote(inner, deadline).await;

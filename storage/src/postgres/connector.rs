@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use hub_tls::certificate_hint;
 use secrecy::{ExposeSecret as _, SecretString};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
-use sqlx::{Connection as _, PgConnection, Row as _};
+use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
 
 use super::database_url::{DatabaseUrl, SessionTarget};
 use super::setup::SetupError;
@@ -98,7 +98,7 @@ async fn check_target(connection: &mut PgConnection, target: SessionTarget) -> s
             ("SELECT current_setting('transaction_read_only') = 'on'", "the server is read-only")
         }
     };
-    if sqlx::query(is_unacceptable).fetch_one(connection).await?.try_get(0)? {
+    if connection.fetch_one(is_unacceptable).await?.try_get(0)? {
         return Err(sqlx::Error::InvalidArgument(reason.to_owned()));
     }
     Ok(())

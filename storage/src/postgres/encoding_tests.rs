@@ -52,6 +52,7 @@ impl Node {
             ids: ids.clone(),
             slots: slots.clone(),
             outbox: None,
+            control: None,
             metrics: Metrics::register(&Registry::new()).unwrap(),
         };
         let (service, store) = Options::new(url).build(ports).unwrap();

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use hub_core::port::StoreError;
-use sqlx::{Executor, PgConnection};
+use sqlx::{Executor, PgConnection, SqlSafeStr};
 
 /// A failure.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +89,11 @@ impl PgError {
         self.code() == Some("55P03")
     }
 
+    /// The statement ran for too long, or was cancelled.
+    pub(super) fn is_statement_timeout(&self) -> bool {
+        self.code() == Some("57014")
+    }
+
     /// The next write will be refused, too.
     pub(super) fn affects_all_writes(&self) -> bool {
         let passes =
@@ -161,7 +166,7 @@ pub(super) async fn execute_command(
     connection: &mut PgConnection,
     during: &'static str,
     deadline: Instant,
-    text: &'static str,
+    text: impl SqlSafeStr,
 ) -> Result<(), PgError> {
-    with_deadline(during, deadline, connection.execute(text)).await.map(drop)
+    with_deadline(during, deadline, connection.execute(text.into_sql_str())).await.map(drop)
 }

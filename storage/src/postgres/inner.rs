@@ -11,9 +11,9 @@ use super::load::LoadTracker;
 use super::options::{Options, Ports};
 use super::pool_handle::PoolHandle;
 use super::promoter;
+use super::retention;
 use super::setup::default_deadline;
 use super::signals::Signals;
-use super::sweep::{PartitionDropTimer, PruneCursor};
 use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
 use crate::fair_queue::SharedFairQueue;
@@ -36,8 +36,7 @@ pub(super) struct Inner {
     pub(super) loads: LoadTracker,
     pub(super) fair_queues: SharedFairQueue,
     pub(super) lease_scanner: LeaseScanner,
-    pub(super) partition_drop_timer: PartitionDropTimer,
-    pub(super) prune_cursor: PruneCursor,
+    pub(super) retention: retention::Progress,
 }
 
 impl Inner {

@@ -11,8 +11,8 @@ use super::connector::Connector;
 use super::setup::{SetupError, with_connection};
 
 /// The transaction idles while the hub takes the rows.
-const BEGIN: &str =
-    "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0";
+const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = 0; \
+     SET LOCAL statement_timeout = 0";
 const IS_MESSAGE_HUB: &str =
     "SELECT to_regclass('database_id') IS NOT NULL AND to_regclass('deliveries') IS NOT NULL";
 /// Background processes have no user.

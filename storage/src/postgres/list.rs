@@ -9,8 +9,9 @@ use hub_core::port::Clock;
 use sqlx::{PgConnection, Postgres, QueryBuilder};
 use uuid::Uuid;
 
-use super::error::{PgError, execute_command, with_deadline};
+use super::error::{PgError, with_deadline};
 use super::inner::Inner;
+use super::session::Isolation;
 use super::{record, row, text};
 use crate::listing::{IndexScan, KeyEntry, KeyPage, PageCandidates, ScanResult, ScanState, plan_scans};
 
@@ -29,18 +30,9 @@ pub(super) async fn list(
     limit: u32,
     deadline: Instant,
 ) -> Result<Page, PgError> {
-    let during = "listing messages";
-    let mut guard = inner.reads.acquire(deadline).await?;
-    let connection = guard.connection();
-    let page = async {
-        execute_command(connection, during, deadline, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            .await?;
-        let page = read(connection, &*inner.ports.clock, filter, after, limit, deadline).await?;
-        execute_command(connection, during, deadline, "COMMIT").await?;
-        Ok(page)
-    };
-    let page = page.await;
-    guard.release_after_transaction(page)
+    let mut guard = inner.reads.begin(Isolation::ReadOnlySnapshot, deadline).await?;
+    let page = read(guard.connection(), &*inner.ports.clock, filter, after, limit, deadline).await;
+    guard.finish(page).await
 }
 
 async fn read(
@@ -266,5 +258,5 @@ pub(super) async fn list_key(
     let page = KeyPage::new(rows.iter().map(read).collect::<Result<_, PgError>>()?, limit);
     let mut guard = inner.reads.acquire(deadline).await?;
     let records = record::get_many(guard.connection(), &*inner.ports.clock, &page.ids(), deadline).await;
-    Ok(page.with_records(guard.release(records)?))
+    Ok(page.with_records(guard.finish(records).await?))
 }

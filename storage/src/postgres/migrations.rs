@@ -25,7 +25,11 @@ pub(super) static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| {
     let migration = |(version, description, text): (i64, &'static str, &'static str)| {
         Migration::new(version, description.into(), MigrationType::Simple, text.into_sql_str(), false)
     };
-    Migrator::with_migrations(FILES.map(migration).into())
+    let mut migrator = Migrator::with_migrations(FILES.map(migration).into());
+
+    // Its own lock belongs to the session, which a pooler may hand to another client.
+    migrator.set_locking(false);
+    migrator
 });
 
 /// The tables that the migrations create.

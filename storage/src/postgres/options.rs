@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::NodeId;
-use hub_core::port::{BacklogLimits, Clock, DeliverySlots, IdSource};
+use hub_core::port::{BacklogLimits, Clock, ControlReader, DeliverySlots, IdSource};
 use hub_core::reloadable::Reloadable;
 use secrecy::SecretString;
 
@@ -18,11 +18,11 @@ use super::metrics::Metrics;
 use super::outbox_port::Outbox;
 use super::pool::Pool;
 use super::pool_handle::PoolHandle;
+use super::retention;
 use super::service::Service;
 use super::setup::SetupError;
 use super::signals::Signals;
 use super::store::Store;
-use super::sweep::{PartitionDropTimer, PruneCursor};
 use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
 use crate::fair_queue::SharedFairQueue;
@@ -55,6 +55,8 @@ pub struct Ports {
     pub slots: Arc<dyn DeliverySlots>,
     /// The publisher, if a broker carries the messages. Then messages are not claimed on insert.
     pub outbox: Option<Arc<dyn Outbox>>,
+    /// The control state, which decides whether the message of a saga may be delivered. Without it, all may.
+    pub control: Option<Arc<dyn ControlReader>>,
     /// Metrics of the database.
     pub metrics: Metrics,
 }
@@ -100,8 +102,7 @@ impl Options {
             loads: LoadTracker::default(),
             fair_queues: SharedFairQueue::default(),
             lease_scanner: LeaseScanner::default(),
-            partition_drop_timer: PartitionDropTimer::default(),
-            prune_cursor: PruneCursor::default(),
+            retention: retention::Progress::default(),
             options: self,
             ports,
         });

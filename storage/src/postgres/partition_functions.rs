@@ -2,7 +2,9 @@
 //! accepts the database. They run with their owner's rights, so a hub's user only needs to read and write rows.
 //! Every role may call them, because the documented grants name no function. So they check the caller's rights themselves.
 
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Executor, PgConnection};
+
+use super::session::begin_schema_change;
 
 const MAKE_PARTITIONS: &str = include_str!("sql/make_partitions.sql");
 const DROP_PARTITIONS: &str = include_str!("sql/drop_partitions.sql");
@@ -22,9 +24,7 @@ pub(super) async fn update(connection: &mut PgConnection) -> sqlx::Result<()> {
     if pending_updates(connection).await?.is_empty() {
         return Ok(());
     }
-    let mut transaction = connection.begin().await?;
-    // One hub at a time: the others then find them up to date.
-    transaction.execute("SELECT pg_advisory_xact_lock(4854, 1)").await?;
+    let mut transaction = begin_schema_change(connection).await?;
     for statement in pending_updates(&mut transaction).await? {
         transaction.execute(AssertSqlSafe(statement)).await?;
     }

@@ -17,12 +17,12 @@ use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
 use super::accept::dedup;
 use super::{
     archive, backlog, claim, commands, consumers, dead_letter_groups, dead_letter_retention, expedite, held,
-    list, load, outbox, pool, prepare, promoter, record, settle, sweep, unpublished,
+    list, load, outbox, prepare, promoter, record, retention, session, settle, sweep, unpublished,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-fn statements() -> [(&'static str, &'static str); 47] {
+fn statements() -> [(&'static str, &'static str); 48] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None));
     [
         ("promote", PROMOTE.as_str()),
@@ -45,7 +45,8 @@ fn statements() -> [(&'static str, &'static str); 47] {
         ("ended targets", sweep::TARGETS_WITH_EXPIRED),
         ("expire waiting", sweep::EXPIRE_WAITING),
         ("next end", sweep::NEXT_EXPIRY),
-        ("prune", sweep::PRUNE),
+        ("prune delivered", retention::PRUNE_DELIVERED),
+        ("prune undelivered", retention::PRUNE_UNDELIVERED),
         ("old keys", sweep::PRUNE_KEYS),
         ("already settled", settle::ALREADY_SETTLED),
         ("one", record::SELECT_ONE.as_str()),
@@ -98,7 +99,7 @@ async fn waiting_rows_are_not_walked_over() {
     prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(FAVOR_PARALLEL_PLANS).await.unwrap();
-    connection.execute(pool::SESSION_SETTINGS).await.unwrap();
+    connection.execute(AssertSqlSafe(session::dedicated_settings())).await.unwrap();
     let mut walks = bad_plans(&mut connection, "empty").await;
     connection.execute(ALL_CLAIMED).await.unwrap();
     walks.extend(bad_plans(&mut connection, "all claimed").await);
@@ -174,7 +175,7 @@ async fn claims_are_read_once_for_all_targets() {
     prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(ALL_CLAIMED).await.unwrap();
-    connection.execute(pool::SESSION_SETTINGS).await.unwrap();
+    connection.execute(AssertSqlSafe(session::dedicated_settings())).await.unwrap();
     let plan = explain(&mut connection, backlog::SUM_ALL).await;
     let mut once = 0;
     let mut for_each = 0;
@@ -225,7 +226,7 @@ async fn each_query_uses_the_index_that_fits_its_filter() {
     prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(FEW_TARGETS).await.unwrap();
-    connection.execute(pool::SESSION_SETTINGS).await.unwrap();
+    connection.execute(AssertSqlSafe(session::dedicated_settings())).await.unwrap();
     let mut statements = vec![
         (backlog::SUM_ONE.to_owned(), "deliveries_waiting"),
         (dead_letter_groups::GROUP_ALL.to_owned(), "endings_status"),

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use hub_core::port::Clock;
 use parking_lot::Mutex;
-use sqlx::{Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Executor, PgConnection};
 use tokio::sync::Notify;
 
 use super::connector::Connector;
 use super::error::{PgError, execute_command, with_deadline};
 use super::metrics::ConnectionMetrics;
+use super::session::{self, Isolation, Purpose, SessionKind};
 use super::setup::{self, SetupError};
 
 /// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT_TIMEOUT`]
@@ -34,44 +35,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections are closed at about this age, one by one, so that a node that starts while the server is full gets its share.
 const MAX_LIFETIME: Duration = Duration::from_secs(300);
 
-/// The settings of every session. Every statement is planned once and should use indexes. But the server would scan a table that
-/// is still small, and keep that plan while the table grows, so such plans are disabled. Parallel plans are disabled, because
-/// starting a process takes longer than any of these statements. Commits are durable whatever the server's default; a stricter
-/// setting stays. The server ends a statement soon after the node has closed its connection, if it can detect that (14 and newer,
-/// not on every system).
-pub(super) const SESSION_SETTINGS: &str = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off; \
-     SET max_parallel_workers_per_gather = 0; SET plan_cache_mode = force_generic_plan; SET statement_timeout = '30s'; \
-     SET idle_in_transaction_session_timeout = '30s'; SET client_min_messages = warning; SET timezone = 'UTC'; \
-     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'; \
-     DO $$ BEGIN SET client_connection_check_interval = '1s'; EXCEPTION WHEN OTHERS THEN NULL; END $$";
-
-/// For sessions that give up on a table that another session has locked. It is then certain that nothing was done.
-pub(super) const SET_LOCK_TIMEOUT: &str = "SET lock_timeout = '1s'";
-/// For sessions that wait for it.
-const CLEAR_LOCK_TIMEOUT: &str = "SET lock_timeout = 0";
-
-/// What a connection is used for. It keeps its purpose if it can, because the server plans a statement once for each connection,
-/// which takes many times longer than running it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// Writes new messages while their senders wait.
-    Accept,
-    Read,
-    Work,
-}
-
-impl Purpose {
-    /// Whether statements give up on tables that another session has locked.
-    const fn has_lock_timeout(self) -> bool {
-        !matches!(self, Self::Work)
-    }
-}
-
 /// See the module.
 pub(super) struct Pool {
     connector: Connector,
-    /// Further settings of its sessions.
-    extra_settings: Option<&'static str>,
     /// Maximum number of connections.
     max_connections: usize,
     clock: Arc<dyn Clock>,
@@ -172,6 +138,8 @@ enum Checkout {
 /// A connection.
 pub(super) struct PooledConnection {
     pub(super) connection: PgConnection,
+    pub(super) in_transaction: bool,
+    session: SessionKind,
     purpose: Purpose,
     created_at: Instant,
     last_used: Instant,
@@ -179,12 +147,31 @@ pub(super) struct PooledConnection {
 }
 
 impl PooledConnection {
-    async fn set_purpose(mut self, purpose: Purpose, deadline: Instant) -> Result<Self, PgError> {
-        if self.purpose.has_lock_timeout() != purpose.has_lock_timeout() {
-            let how = if purpose.has_lock_timeout() { SET_LOCK_TIMEOUT } else { CLEAR_LOCK_TIMEOUT };
-            execute_command(&mut self.connection, "setting up a session", deadline, how).await?;
-        }
+    /// Applies the settings for `purpose`. Begins a transaction if the caller or the settings need one.
+    async fn prepare(
+        mut self,
+        purpose: Purpose,
+        transaction: Option<Isolation>,
+        deadline: Instant,
+    ) -> Result<Self, PgError> {
+        let during = "setting up a session";
+
+        // The weaker commit of a projection must never outlive its transaction.
+        let begin = if self.session == SessionKind::Shared || purpose == Purpose::Projection {
+            Some(session::begin_with_settings(transaction.unwrap_or(Isolation::ReadCommitted), purpose))
+        } else {
+            if self.purpose.lock_timeout() != purpose.lock_timeout() {
+                let set = format!("SET lock_timeout = '{}'", purpose.lock_timeout());
+                execute_command(&mut self.connection, during, deadline, AssertSqlSafe(set)).await?;
+            }
+            transaction.map(|isolation| isolation.begin().to_owned())
+        };
+
         self.purpose = purpose;
+        if let Some(begin) = begin {
+            execute_command(&mut self.connection, during, deadline, AssertSqlSafe(begin)).await?;
+            self.in_transaction = true;
+        }
         Ok(self)
     }
 }
@@ -195,20 +182,12 @@ impl Pool {
         let max_connections = usize::try_from(max_connections).unwrap_or(usize::MAX);
         Self {
             connector,
-            extra_settings: None,
             max_connections,
             clock,
             state: Mutex::default(),
             counts: Arc::default(),
             wait_queue: tokio::sync::Mutex::default(),
         }
-    }
-
-    /// Adds a statement that each session runs after [`SESSION_SETTINGS`].
-    #[must_use]
-    pub(super) const fn with_session_settings(mut self, session: &'static str) -> Self {
-        self.extra_settings = Some(session);
-        self
     }
 
     pub(super) fn now(&self) -> Instant {
@@ -270,21 +249,27 @@ impl Pool {
     pub(super) async fn get(
         &self,
         purpose: Purpose,
+        transaction: Option<Isolation>,
         deadline: Instant,
         metrics: Option<&ConnectionMetrics>,
     ) -> Result<PooledConnection, PgError> {
         loop {
-            let made = match self.checkout(purpose, deadline).await? {
-                Checkout::Idle(pooled) => match pooled.set_purpose(purpose, deadline).await {
-                    Ok(pooled) => return Ok(pooled),
-                    Err(_) => continue,
-                },
-                Checkout::Login(login) => self.connect(login, deadline, metrics).await?,
+            let (pooled, was_idle) = match self.checkout(purpose, deadline).await? {
+                Checkout::Idle(pooled) => (Some(pooled), true),
+                Checkout::Login(login) => (self.connect(login, deadline, metrics).await?, false),
             };
-            if let Some(made) = made {
-                // Only a setting was sent, so nothing can have been done.
-                let set = made.set_purpose(purpose, deadline).await;
-                return set.map_err(|error| PgError::Unreachable(error.to_string()));
+            let Some(pooled) = pooled else { continue };
+
+            let started = self.now();
+            match pooled.prepare(purpose, transaction, deadline).await {
+                Ok(pooled) => return Ok(pooled),
+                Err(error) => {
+                    self.report_lost(started);
+                    if !was_idle || self.now() >= deadline {
+                        // No statement was sent, so nothing can have been done.
+                        return Err(PgError::Unreachable(error.to_string()));
+                    }
+                }
             }
         }
     }
@@ -345,27 +330,29 @@ impl Pool {
         let made = with_deadline("connecting", until, async {
             // Boxed: connections are rarely made, but each caller's future would have room for this.
             let mut connection = Box::pin(self.connector.connect()).await?;
-            connection.execute(SESSION_SETTINGS).await?;
-            if let Some(more) = self.extra_settings {
-                connection.execute(more).await?;
+            let session = SessionKind::detect(&mut connection).await?;
+            if session == SessionKind::Dedicated {
+                connection.execute(AssertSqlSafe(session::dedicated_settings())).await?;
             }
             let half = setup::has_unfinished_copy(&mut connection).await?;
-            Ok((connection, half))
+            Ok((connection, session, half))
         });
         let made = match made.await {
             // Checked here, too, because the hub may have started while the database was unreachable.
-            Ok((_, true)) => Err(PgError::Unreachable(SetupError::UnfinishedCopy.to_string())),
-            Ok((connection, false)) => Ok(connection),
+            Ok((_, _, true)) => Err(PgError::Unreachable(SetupError::UnfinishedCopy.to_string())),
+            Ok((connection, session, false)) => Ok((connection, session)),
             Err(error) => Err(error),
         };
         let now = self.now();
         let mut state = self.state.lock();
         match made {
-            Ok(connection) => {
+            Ok((connection, session)) => {
                 state.connect_failure = None;
                 let count_guard = CountGuard::new(&self.counts);
                 Ok(Some(PooledConnection {
                     connection,
+                    in_transaction: false,
+                    session,
                     purpose: Purpose::Work,
                     created_at: now,
                     last_used: now,
@@ -461,7 +448,7 @@ mod tests {
         let url = format!("postgres://hub@{}/hub?sslmode=disable", silent.local_addr().unwrap());
         let pool = Pool::new(Connector::new(&SecretString::from(url)).unwrap(), 20, Arc::new(RealClock));
         let deadline = pool.now() + Duration::from_millis(300);
-        let callers = (0..20).map(|_| pool.get(Purpose::Work, deadline, None));
+        let callers = (0..20).map(|_| pool.get(Purpose::Work, None, deadline, None));
         for got in futures::future::join_all(callers).await {
             assert!(matches!(got, Err(PgError::Unreachable(_))));
         }
@@ -480,7 +467,7 @@ mod tests {
         let deadline = pool.now() + Duration::from_secs(60);
         setup::prepare(&url, deadline).await.unwrap();
         let used_for = async |purpose| {
-            let pooled = pool.get(purpose, deadline, None).await.unwrap();
+            let pooled = pool.get(purpose, None, deadline, None).await.unwrap();
             let made = pooled.created_at;
             pool.release(pooled);
             made
@@ -488,20 +475,5 @@ mod tests {
         let first = used_for(Purpose::Accept).await;
         assert_ne!(used_for(Purpose::Read).await, first);
         assert_eq!(used_for(Purpose::Accept).await, first);
-    }
-
-    /// `PgBouncer` loses them, so operators set them for the user.
-    #[test]
-    fn the_manual_names_every_setting_of_a_session() {
-        let manual =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/stores.md")).unwrap();
-        let plain = SESSION_SETTINGS
-            .split("; ")
-            .filter_map(|command| command.strip_prefix("SET ")?.split_once(" = "));
-        let names: Vec<&str> = plain.map(|(name, _)| name).chain(["synchronous_commit"]).collect();
-        assert_eq!(names.len(), 11, "{names:?}");
-        for name in names {
-            assert!(manual.contains(&format!("ALTER ROLE hub SET {name} = ")), "{name}");
-        }
     }
 }

@@ -1,18 +1,19 @@
 //! One part of the store's access to the server: a limited number of concurrent statements over the node's connections.
 //!
-//! A connection is reused only after a complete statement, so it never holds half-finished work.
+//! A connection is reused only after a complete transaction, so it never holds half-finished work.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
-use sqlx::{PgConnection, Postgres};
+use sqlx::{AssertSqlSafe, PgConnection, Postgres, raw_sql};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-use super::error::{PgError, with_deadline};
+use super::error::{PgError, execute_command, with_deadline};
 use super::metrics::ConnectionMetrics;
-use super::pool::{Pool, PooledConnection, Purpose};
+use super::pool::{Pool, PooledConnection};
+use super::session::{Isolation, Purpose};
 
 /// Whether this session cannot write, because of a standby, or a server, role or database that is read-only.
 const IS_READ_ONLY: &str = "SELECT pg_is_in_recovery() OR current_setting('transaction_read_only') = 'on'";
@@ -27,11 +28,12 @@ pub(super) struct PoolHandle {
     blocked: watch::Sender<Option<String>>,
 }
 
-/// A connection in use. If it is dropped without [`Self::release`], it is not reused.
+/// A connection in use. If it is dropped without [`Self::finish`], it is closed, and an open transaction is rolled back.
 pub(super) struct ConnectionGuard<'a> {
     handle: &'a PoolHandle,
     pooled: PooledConnection,
     acquired_at: Instant,
+    deadline: Instant,
     _permit: SemaphorePermit<'a>,
 }
 
@@ -52,6 +54,13 @@ impl PoolHandle {
     #[must_use]
     pub(super) const fn for_reads(mut self) -> Self {
         self.purpose = Purpose::Read;
+        self
+    }
+
+    /// Uses the connections for a projection.
+    #[must_use]
+    pub(super) const fn for_projection(mut self) -> Self {
+        self.purpose = Purpose::Projection;
         self
     }
 
@@ -101,7 +110,7 @@ impl PoolHandle {
     /// Whether the server accepts writes, asked over an idle connection; `None` if all are in use.
     pub(super) async fn try_is_writable(&self, deadline: Instant) -> Option<Result<bool, PgError>> {
         let permit = self.permits.try_acquire().ok()?;
-        let guard = self.checkout(permit, self.purpose, deadline).await;
+        let guard = self.checkout(permit, self.purpose, None, deadline).await;
         let writable = match guard {
             Ok(guard) => self.check_writable(guard, deadline).await,
             Err(error) => Err(error),
@@ -133,21 +142,31 @@ impl PoolHandle {
                 self.pool.purge();
                 Ok(false)
             }
-            other => guard.release(other).map(|read_only: bool| !read_only),
+            other => guard.finish(other).await.map(|read_only: bool| !read_only),
         }
     }
 
-    /// Takes an idle connection, or makes one.
+    /// Takes a connection for statements that need no transaction. Behind a pooler, they get one anyway.
     pub(super) async fn acquire(&self, deadline: Instant) -> Result<ConnectionGuard<'_>, PgError> {
-        self.acquire_as(self.purpose, deadline).await
+        self.acquire_as(self.purpose, None, deadline).await
     }
 
-    /// Like [`Self::acquire`], for writing new messages. Statements give up on tables that another session has locked.
-    pub(super) async fn acquire_for_accept(&self, deadline: Instant) -> Result<ConnectionGuard<'_>, PgError> {
-        self.acquire_as(Purpose::Accept, deadline).await
+    /// Takes a connection, and begins a transaction.
+    pub(super) async fn begin(
+        &self,
+        isolation: Isolation,
+        deadline: Instant,
+    ) -> Result<ConnectionGuard<'_>, PgError> {
+        self.acquire_as(self.purpose, Some(isolation), deadline).await
     }
 
-    async fn acquire_as(&self, purpose: Purpose, deadline: Instant) -> Result<ConnectionGuard<'_>, PgError> {
+    /// Takes a connection for another purpose than that of this handle.
+    pub(super) async fn acquire_as(
+        &self,
+        purpose: Purpose,
+        transaction: Option<Isolation>,
+        deadline: Instant,
+    ) -> Result<ConnectionGuard<'_>, PgError> {
         if let Some(held) = self.blocked_error() {
             return Err(held);
         }
@@ -155,7 +174,7 @@ impl PoolHandle {
             Ok(permit) => permit,
             Err(_) => self.wait_for_permit(deadline).await?,
         };
-        self.checkout(permit, purpose, deadline).await
+        self.checkout(permit, purpose, transaction, deadline).await
     }
 
     async fn wait_for_permit(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, PgError> {
@@ -171,10 +190,11 @@ impl PoolHandle {
         &'a self,
         permit: SemaphorePermit<'a>,
         purpose: Purpose,
+        transaction: Option<Isolation>,
         deadline: Instant,
     ) -> Result<ConnectionGuard<'a>, PgError> {
-        let pooled = self.pool.get(purpose, deadline, self.metrics.as_ref()).await?;
-        Ok(ConnectionGuard { handle: self, pooled, acquired_at: self.pool.now(), _permit: permit })
+        let pooled = self.pool.get(purpose, transaction, deadline, self.metrics.as_ref()).await?;
+        Ok(ConnectionGuard { handle: self, pooled, acquired_at: self.pool.now(), deadline, _permit: permit })
     }
 
     /// Runs one statement that changes something, and returns its rows.
@@ -186,7 +206,7 @@ impl PoolHandle {
     ) -> Result<Vec<PgRow>, PgError> {
         let mut guard = self.acquire(deadline).await?;
         let rows = with_deadline(during, deadline, query.fetch_all(guard.connection())).await;
-        guard.release(rows)
+        guard.finish(rows).await
     }
 
     /// Runs one statement that changes nothing, and returns its rows. Tries again if the connection was dead.
@@ -210,38 +230,67 @@ impl ConnectionGuard<'_> {
         &mut self.pooled.connection
     }
 
-    fn record_use<T>(&self, result: &Result<T, PgError>) {
+    /// Whether its statements take effect only with a commit.
+    pub(super) const fn in_transaction(&self) -> bool {
+        self.pooled.in_transaction
+    }
+
+    /// Runs statements without arguments and commits them, in one round trip. So the server never waits for this node while it
+    /// holds their locks.
+    pub(super) async fn finish_with_script(
+        mut self,
+        during: &'static str,
+        script: &str,
+    ) -> Result<Vec<PgRow>, PgError> {
+        let script = if self.in_transaction() { format!("{script}\n; COMMIT") } else { script.to_owned() };
+        let rows = raw_sql(AssertSqlSafe(script)).fetch_all(&mut self.pooled.connection);
+        let rows = with_deadline(during, self.deadline, rows).await;
+
+        self.pooled.in_transaction &= rows.is_err();
+        self.finish(rows).await
+    }
+
+    /// Undoes the open transaction, if there is one.
+    pub(super) async fn roll_back(&mut self) -> Result<(), PgError> {
+        self.end_transaction("rolling back", "ROLLBACK").await
+    }
+
+    /// Commits the open transaction if `result` is a success, and returns the connection. It is reused if the server answered,
+    /// even with a refusal.
+    pub(super) async fn finish<T>(mut self, result: Result<T, PgError>) -> Result<T, PgError> {
+        let result = match result {
+            Ok(value) => self.end_transaction("committing", "COMMIT").await.map(|()| value),
+            failed => failed,
+        };
+
+        let pool = &self.handle.pool;
         if let Some(metrics) = &self.handle.metrics {
-            metrics.observe(self.handle.pool.now().saturating_duration_since(self.acquired_at), result);
+            metrics.observe(pool.now().saturating_duration_since(self.acquired_at), &result);
         }
+
+        let error = match result {
+            Ok(value) => {
+                pool.release(self.pooled);
+                return Ok(value);
+            }
+            Err(error) => error,
+        };
+        match &error {
+            PgError::Rejected { .. } if !error.is_read_only() => match self.roll_back().await {
+                Ok(()) => pool.release(self.pooled),
+                Err(_) => pool.report_lost(self.acquired_at),
+            },
+            PgError::Rejected { .. } | PgError::Indeterminate { .. } => pool.report_lost(self.acquired_at),
+            PgError::Unreachable(_) | PgError::Blocked(_) | PgError::Corrupt(_) => {}
+        }
+        Err(error)
     }
 
-    /// Returns the connection after a statement. It is reused if the server answered, even with a refusal. For transactions, use
-    /// [`Self::release_after_transaction`].
-    pub(super) fn release<T>(self, result: Result<T, PgError>) -> Result<T, PgError> {
-        self.record_use(&result);
-        match &result {
-            Ok(_) => self.handle.pool.release(self.pooled),
-            Err(error @ PgError::Rejected { .. }) if !error.is_read_only() => {
-                self.handle.pool.release(self.pooled);
-            }
-            Err(PgError::Rejected { .. } | PgError::Indeterminate { .. }) => {
-                self.handle.pool.report_lost(self.acquired_at)
-            }
-            Err(PgError::Unreachable(_) | PgError::Blocked(_) | PgError::Corrupt(_)) => {}
+    async fn end_transaction(&mut self, during: &'static str, command: &'static str) -> Result<(), PgError> {
+        if self.pooled.in_transaction {
+            execute_command(&mut self.pooled.connection, during, self.deadline, command).await?;
+            self.pooled.in_transaction = false;
         }
-        result
-    }
-
-    /// Returns the connection after a transaction. It is reused only if everything succeeded.
-    pub(super) fn release_after_transaction<T>(self, result: Result<T, PgError>) -> Result<T, PgError> {
-        self.record_use(&result);
-        match &result {
-            Ok(_) => self.handle.pool.release(self.pooled),
-            Err(PgError::Indeterminate { .. }) => self.handle.pool.report_lost(self.acquired_at),
-            Err(error) if error.is_read_only() => self.handle.pool.report_lost(self.acquired_at),
-            Err(_) => {}
-        }
-        result
+        Ok(())
     }
 }

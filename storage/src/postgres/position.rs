@@ -10,10 +10,10 @@ use uuid::Uuid;
 use super::connector::Connector;
 use super::setup::{self, SetupError};
 
+const SELECT_DATABASE: &str = "SELECT id, current_setting('server_version') AS server, \
+     round(extract(epoch FROM clock_timestamp()) * 1000)::bigint AS clock, pg_is_in_recovery() AS is_standby FROM database_id";
 /// The name of a WAL file begins with the timeline: eight hexadecimal digits.
-const SELECT_POSITION: &str = "SELECT (SELECT id FROM database_id) AS id, current_setting('server_version') AS server, \
-     round(extract(epoch FROM clock_timestamp()) * 1000)::bigint AS clock, here.lsn::text AS wal, \
-     left(pg_walfile_name(here.lsn), 8) AS timeline FROM (SELECT pg_current_wal_lsn() AS lsn) AS here";
+const SELECT_WAL: &str = "SELECT lsn::text, left(pg_walfile_name(lsn), 8) FROM pg_current_wal_lsn() AS lsn";
 
 /// The position of a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,10 +24,8 @@ pub struct WalPosition {
     pub server: String,
     /// The time on its clock.
     pub clock: Timestamp,
-    /// The position in its write-ahead log, such as `1/4A7F20`.
-    pub wal: String,
-    /// The timeline of the log.
-    pub timeline: u32,
+    /// The position in its write-ahead log, such as `1/4A7F20`, and the timeline; `None` if the server refuses to tell.
+    pub wal: Option<(String, u32)>,
 }
 
 /// Connects and reads the position, until `deadline`. Everything committed before the call is before the position.
@@ -45,14 +43,30 @@ pub async fn position(url: &SecretString, deadline: Instant) -> Result<WalPositi
 }
 
 async fn query_position(connection: &mut PgConnection) -> Result<WalPosition, SetupError> {
-    let row = sqlx::query(SELECT_POSITION).fetch_one(connection).await.map_err(setup::setup_error)?;
-    let timeline: String = row.try_get("timeline").map_err(setup::setup_error)?;
+    let row = sqlx::query(SELECT_DATABASE).fetch_one(&mut *connection).await.map_err(setup::setup_error)?;
+    if row.try_get("is_standby").map_err(setup::setup_error)? {
+        return Err(SetupError::Failed("the server is a standby".to_owned()));
+    }
+
     Ok(WalPosition {
         id: row.try_get::<Uuid, _>("id").map_err(setup::setup_error)?.as_u128(),
         server: row.try_get("server").map_err(setup::setup_error)?,
         clock: Timestamp::from_millis(row.try_get("clock").map_err(setup::setup_error)?),
-        wal: row.try_get("wal").map_err(setup::setup_error)?,
-        timeline: u32::from_str_radix(&timeline, 16)
-            .map_err(|_| SetupError::Failed(format!("the server names the timeline {timeline:?}")))?,
+        wal: query_wal(connection).await?,
     })
+}
+
+async fn query_wal(connection: &mut PgConnection) -> Result<Option<(String, u32)>, SetupError> {
+    let (lsn, timeline): (String, String) = match sqlx::query_as(SELECT_WAL).fetch_one(connection).await {
+        Ok(found) => found,
+        Err(sqlx::Error::Database(refusal)) => {
+            tracing::info!(%refusal, "the server does not tell its WAL position; the backup names only the time");
+            return Ok(None);
+        }
+        Err(error) => return Err(setup::setup_error(error)),
+    };
+
+    let timeline = u32::from_str_radix(&timeline, 16)
+        .map_err(|_| SetupError::Failed(format!("the server names the timeline {timeline:?}")))?;
+    Ok(Some((lsn, timeline)))
 }

@@ -6,19 +6,20 @@ use std::time::{Duration, Instant};
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
 use secrecy::SecretString;
-use sqlx::{Executor, PgConnection, Row};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row};
 
 use super::connector::Connector;
-use super::pool::SET_LOCK_TIMEOUT;
+use super::error::{PgError, execute_command};
+use super::session::{self, Isolation, Purpose, SessionKind};
 use super::setup::{self, SetupError};
-use super::{schema_v0_3, write_blockers};
+use super::{schema_v0_3, schema_v0_4, write_blockers};
 
 /// The first query.
 const SERVER_INFO: &str = "SELECT current_setting('server_version') AS server, current_setting('server_version_num')::integer AS number, \
      has_schema_privilege(current_schema(), 'CREATE') AS may_create, \
      pg_is_in_recovery() OR current_setting('transaction_read_only') = 'on' AS read_only, \
      (SELECT count(*) FROM pg_stat_replication) AS standbys, \
-     current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local' AS synchronous, \
+     current_setting('synchronous_standby_names') <> '' AS synchronous, current_setting('fsync') = 'on' AS fsync, \
      round(extract(epoch FROM clock_timestamp()) * 1000)::bigint AS clock";
 
 /// Services that messages were sent to, the busiest first.
@@ -49,6 +50,10 @@ pub struct Report {
     pub standbys: u64,
     /// Messages are acknowledged only once a standby has them.
     pub synchronous: bool,
+    /// The server syncs its commits to disk.
+    pub fsync: bool,
+    /// The URL leads to a connection pooler.
+    pub pooled: bool,
     /// The server's time.
     pub clock: Timestamp,
     /// Services that messages were sent to: up to a thousand, the busiest first.
@@ -62,8 +67,13 @@ pub struct Report {
 pub async fn probe(url: &SecretString, deadline: Instant) -> Result<Report, SetupError> {
     let connector = Connector::new(url)?;
     let work = async |mut connection: PgConnection| {
-        connection.execute(SET_LOCK_TIMEOUT).await.map_err(setup::setup_error)?;
-        let mut report = inspect(&mut connection).await?;
+        let session = setup::check_pooler(&connector, &mut connection).await?;
+
+        let mut transaction =
+            connection.begin_with(begin(Purpose::Read)).await.map_err(setup::setup_error)?;
+        let mut report = inspect(&mut transaction, session).await?;
+        transaction.rollback().await.map_err(setup::setup_error)?;
+
         if report.pending_migrations == 0 && !report.read_only {
             report.write_problem = write_problem(&connector, connection, deadline).await;
         }
@@ -72,7 +82,11 @@ pub async fn probe(url: &SecretString, deadline: Instant) -> Result<Report, Setu
     setup::with_connection(&connector, deadline, work).await
 }
 
-async fn inspect(connection: &mut PgConnection) -> Result<Report, SetupError> {
+fn begin(purpose: Purpose) -> AssertSqlSafe<String> {
+    AssertSqlSafe(session::begin_with_settings(Isolation::ReadCommitted, purpose))
+}
+
+async fn inspect(connection: &mut PgConnection, session: SessionKind) -> Result<Report, SetupError> {
     let row = sqlx::query(SERVER_INFO).fetch_one(&mut *connection).await.map_err(setup::setup_error)?;
     let server: String = row.try_get("server").map_err(setup::setup_error)?;
     let number: i32 = row.try_get("number").map_err(setup::setup_error)?;
@@ -80,16 +94,19 @@ async fn inspect(connection: &mut PgConnection) -> Result<Report, SetupError> {
         return Err(SetupError::TooOld { found: server });
     }
     setup::check_encoding(connection).await?;
-    let lacks_additions = !schema_v0_3::is_installed(connection).await?;
+    let lacks_additions =
+        !schema_v0_3::is_installed(connection).await? || !schema_v0_4::is_installed(connection).await?;
     let pending_migrations = setup::pending_migrations(connection).await?.max(lacks_additions.into());
-    // Other errors mean that the tables do not exist yet, or that this user may not read them. Its rights show that.
-    if let Err(half @ SetupError::UnfinishedCopy) = setup::check_no_unfinished_copy(connection).await {
-        return Err(half);
-    }
     let can_create_partitions: bool = sqlx::query_scalar(setup::CAN_CREATE_PARTITIONS)
         .fetch_one(&mut *connection)
         .await
         .map_err(setup::setup_error)?;
+
+    // Other errors mean that the tables do not exist yet, or that this user may not read them. Its rights show that. They abort
+    // the transaction, so these reads come last.
+    if let Err(half @ SetupError::UnfinishedCopy) = setup::check_no_unfinished_copy(connection).await {
+        return Err(half);
+    }
     let targets: Vec<String> =
         sqlx::query_scalar(TARGETS).fetch_all(&mut *connection).await.unwrap_or_default();
     Ok(Report {
@@ -103,6 +120,8 @@ async fn inspect(connection: &mut PgConnection) -> Result<Report, SetupError> {
         write_problem: None,
         standbys: row.try_get("standbys").map(i64::cast_unsigned).map_err(setup::setup_error)?,
         synchronous: row.try_get("synchronous").map_err(setup::setup_error)?,
+        fsync: row.try_get("fsync").map_err(setup::setup_error)?,
+        pooled: session == SessionKind::Shared,
         clock: Timestamp::from_millis(row.try_get("clock").map_err(setup::setup_error)?),
     })
 }
@@ -118,7 +137,7 @@ async fn write_problem(
         Ok(None) => {}
         found => return found.unwrap_or_else(|error| Some(error.to_string())),
     }
-    let mut trial = pin!(write_blockers::probe_write(&mut connection, true, deadline));
+    let mut trial = pin!(commit_probe_write(&mut connection, deadline));
     tokio::select! {
         done = &mut trial => return done.err().map(|error| error.to_string()),
         () = tokio::time::sleep(SLOW_WRITE_THRESHOLD) => {}
@@ -131,4 +150,12 @@ async fn write_problem(
         None => trial.await.err().map(|error| error.to_string()),
         found => found,
     }
+}
+
+/// Writes with the settings of real messages, so the commit waits for the same standbys.
+async fn commit_probe_write(connection: &mut PgConnection, deadline: Instant) -> Result<(), PgError> {
+    let during = "trying to write";
+    execute_command(connection, during, deadline, begin(Purpose::Accept)).await?;
+    write_blockers::probe_write(connection, true, deadline).await?;
+    execute_command(connection, during, deadline, "COMMIT").await
 }

@@ -4,12 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use sqlx::{AssertSqlSafe, raw_sql};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use super::dispatch::{self, QueuedMessage};
-use super::error::{PgError, with_deadline};
+use super::error::PgError;
 use super::inner::Inner;
 use super::row;
 
@@ -58,13 +57,13 @@ pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Req
 /// Returns whether marks may be left.
 async fn promote_marked(inner: &Inner, query: &str) -> Result<bool, PgError> {
     let deadline = inner.default_deadline();
-    let mut guard = inner.work.acquire(deadline).await?;
-    let rows = raw_sql(AssertSqlSafe(query)).fetch_all(guard.connection());
-    let rows = with_deadline("promoting the heads of ordering keys", deadline, rows).await;
+    let guard = inner.work.acquire(deadline).await?;
+    let rows = guard.finish_with_script("promoting the heads of ordering keys", query).await?;
+
     let mut has_more = false;
     let mut heads = Vec::new();
     // The first row is that of the lock.
-    for row in guard.release(rows)?.iter().skip(1) {
+    for row in rows.iter().skip(1) {
         has_more = row::get(row, "has_more")?;
         if row::get::<Option<Uuid>>(row, "id")?.is_some() {
             heads.push(QueuedMessage::read(row)?);

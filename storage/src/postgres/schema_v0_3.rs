@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use sqlx::{Connection, Executor, PgConnection};
+use sqlx::{Executor, PgConnection};
 
 use super::error::PgError;
+use super::session::begin_schema_change;
 use super::setup::{SetupError, setup_error};
 
 /// Each table with its additions, among which is the column `ordering_key`. Running nodes lock the tables in any order, so each
@@ -18,8 +19,8 @@ const ADDITIONS: [(&str, &str); 3] = [
 const IS_ADDED: &str =
     "SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'ordering_key')";
 
-/// One hub at a time. While it waits for a table, all writers wait behind it. Autovacuum gives way after a second.
-const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 1); SET LOCAL lock_timeout = '1200ms'";
+/// While a hub waits for a table, all writers wait behind it. Autovacuum gives way after a second.
+const SET_LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '1200ms'";
 const MAX_LOCK_RETRIES: u32 = 3;
 const LOCK_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -58,8 +59,8 @@ pub(super) async fn install(connection: &mut PgConnection) -> Result<bool, Setup
 }
 
 async fn add(connection: &mut PgConnection, table: &str, additions: &'static str) -> sqlx::Result<()> {
-    let mut transaction = connection.begin().await?;
-    transaction.execute(LOCK).await?;
+    let mut transaction = begin_schema_change(connection).await?;
+    transaction.execute(SET_LOCK_TIMEOUT).await?;
     if !is_added(&mut transaction, table).await? {
         transaction.execute(additions).await?;
     }

@@ -71,8 +71,8 @@ impl ScratchDatabase {
     /// Takes a snapshot of the database.
     pub async fn hold_snapshot(&self) -> Result<SnapshotGuard, SetupError> {
         let mut connection = connect(&self.url).await?;
-        run(&mut connection, "SET idle_in_transaction_session_timeout = 0").await?;
         run(&mut connection, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
+        run(&mut connection, "SET LOCAL idle_in_transaction_session_timeout = 0").await?;
         Ok(SnapshotGuard { _connection: connection })
     }
 }

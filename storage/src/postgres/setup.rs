@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use secrecy::SecretString;
-use sqlx::PgConnection;
 use sqlx::migrate::MigrateError;
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use uuid::Uuid;
 
 use super::connector::Connector;
 use super::migrations::{MIGRATIONS, table_names};
-use super::{partition_functions, schema_v0_3, views};
+use super::session::{self, SessionKind};
+use super::{partition_functions, schema_v0_3, schema_v0_4, views};
 use crate::copy::Origin;
 
 /// The oldest version that works, and the oldest one without a warning.
@@ -86,6 +87,9 @@ pub enum SetupError {
     /// The copy of an embedded store into this database is not finished.
     #[error("a copy of an embedded store into the database is not finished")]
     UnfinishedCopy,
+    /// A pooler in transaction mode does not keep the prepared statements of its clients apart.
+    #[error("the connection pooler does not support prepared statements: {0}")]
+    PreparedStatements(String),
     /// The user lacks a right.
     #[error("a database privilege is missing: {0}")]
     Denied(String),
@@ -123,13 +127,15 @@ pub struct PreparedDatabase {
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_permanent), the call may be repeated.
 pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<PreparedDatabase, SetupError> {
+    let connector = Connector::new(url)?;
     let work = async |mut connection: PgConnection| {
+        check_pooler(&connector, &mut connection).await?;
         let prepared = prepare_connection(&mut connection).await?;
         check_no_unfinished_copy(&mut connection).await?;
         let copy = copy_origin(&mut connection).await?;
         Ok(PreparedDatabase { copy, ..prepared })
     };
-    with_connection(&Connector::new(url)?, deadline, work).await
+    with_connection(&connector, deadline, work).await
 }
 
 /// Connects, and hands the connection to `work`. Both must end before `deadline`.
@@ -145,6 +151,23 @@ pub(super) async fn with_connection<T>(
     };
     let done = tokio::time::timeout_at(deadline.into(), visited).await;
     done.unwrap_or_else(|_| Err(SetupError::Unreachable { address, reason: "no answer in time".to_owned() }))
+}
+
+/// Refuses a pooler that does not support prepared statements. `connection` must be new.
+pub(super) async fn check_pooler(
+    connector: &Connector,
+    connection: &mut PgConnection,
+) -> Result<SessionKind, SetupError> {
+    let session = SessionKind::detect(connection).await.map_err(setup_error)?;
+    if session == SessionKind::Shared {
+        // Both connections give their first statement the same name. Such a pooler either uses one server session, where the names
+        // collide, or changes between several, where a statement is missing.
+        let mut other = connector.connect().await.map_err(setup_error)?;
+        for connection in [connection, &mut other] {
+            sqlx::query("SELECT 1").execute(connection).await.map_err(setup_error)?;
+        }
+    }
+    Ok(session)
 }
 
 /// Does what [`prepare`] does, on an existing connection.
@@ -173,6 +196,7 @@ pub(super) async fn prepare_connection(
     let applied = migrate(connection).await?;
     // For the operator, these additions are a migration like any other.
     let applied = applied.max(schema_v0_3::install(connection).await?.into());
+    let applied = applied.max(schema_v0_4::install(connection).await?.into());
     // If the server is read-only now, the next start tries again.
     if let Err(error) = partition_functions::update(connection).await {
         tracing::warn!(%error, "the functions that create upcoming partitions are not those of this version");
@@ -189,9 +213,8 @@ pub(super) async fn prepare_connection(
     }
     // Without a partition for today, no message is accepted. If the server is read-only now, the partition is created with the
     // next write.
-    let made = sqlx::query(MAKE_UPCOMING_PARTITIONS).bind(PARTITION_DAYS_AHEAD).execute(connection).await;
-    match made.map_err(setup_error) {
-        Ok(_) => {}
+    match make_upcoming_partitions(connection).await.map_err(setup_error) {
+        Ok(()) => {}
         Err(error @ SetupError::Denied(_)) => return Err(error),
         Err(error) => tracing::warn!(%error, "partitions could not be created"),
     }
@@ -200,6 +223,12 @@ pub(super) async fn prepare_connection(
         tracing::warn!(%server, "PostgreSQL 15 or newer is recommended");
     }
     Ok(PreparedDatabase { id: id.as_u128(), server, outdated, applied_migrations: applied, copy: None })
+}
+
+async fn make_upcoming_partitions(connection: &mut PgConnection) -> sqlx::Result<()> {
+    let mut transaction = connection.begin_with(AssertSqlSafe(session::begin_long())).await?;
+    sqlx::query(MAKE_UPCOMING_PARTITIONS).bind(PARTITION_DAYS_AHEAD).execute(&mut *transaction).await?;
+    transaction.commit().await
 }
 
 /// Refuses a database that cannot store every character.
@@ -248,7 +277,12 @@ async fn migrate(connection: &mut PgConnection) -> Result<usize, SetupError> {
     let missing = pending_migrations(connection).await?;
     if missing > 0 {
         let latest = latest_migration();
-        MIGRATIONS.run_direct(None, connection, false).await.map_err(|error| migrate_error(error, latest))?;
+        let mut transaction = session::begin_schema_change(connection).await.map_err(setup_error)?;
+        MIGRATIONS
+            .run_direct(None, &mut *transaction, false)
+            .await
+            .map_err(|error| migrate_error(error, latest))?;
+        transaction.commit().await.map_err(setup_error)?;
     }
     Ok(missing)
 }
@@ -305,10 +339,10 @@ fn connect_error(address: &str, error: &sqlx::Error) -> SetupError {
 
 pub(super) fn setup_error(error: sqlx::Error) -> SetupError {
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
-    if code == "42501" {
-        SetupError::Denied(error.to_string())
-    } else {
-        SetupError::Failed(error.to_string())
+    match code.as_str() {
+        "42501" => SetupError::Denied(error.to_string()),
+        "42P05" | "26000" => SetupError::PreparedStatements(error.to_string()),
+        _ => SetupError::Failed(error.to_string()),
     }
 }
 

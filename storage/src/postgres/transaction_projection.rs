@@ -16,7 +16,6 @@ use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 use uuid::Uuid;
 
-use super::breaker_projection::SESSION_SETTINGS;
 use super::connector::Connector;
 use super::pool::Pool;
 use super::pool_handle::PoolHandle;
@@ -81,8 +80,8 @@ impl PgTransactionProjection {
     /// # Errors
     /// [`SetupError::Url`].
     pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
-        let pool = Pool::new(Connector::new(url)?, 1, clock).with_session_settings(SESSION_SETTINGS);
-        let pool = PoolHandle::new(&Arc::new(pool), 1);
+        let pool = Pool::new(Connector::new(url)?, 1, clock);
+        let pool = PoolHandle::new(&Arc::new(pool), 1).for_projection();
         Ok(Self { pool, generation: generation.cast_signed(), sentinel: Mutex::default() })
     }
 }

@@ -1,7 +1,9 @@
 //! Adds views, columns and comments for people who query the database. They are not migrations, so the previous version of the hub still
 //! accepts the database.
 
-use sqlx::{Connection, Executor, PgConnection};
+use sqlx::{Executor, PgConnection};
+
+use super::session::begin_schema_change;
 
 const INSTALL: &str = include_str!("sql/views.sql");
 
@@ -16,9 +18,7 @@ pub(super) async fn install(connection: &mut PgConnection) -> sqlx::Result<()> {
     if !needs_install(connection).await? {
         return Ok(());
     }
-    let mut transaction = connection.begin().await?;
-    // One hub at a time: the others then find them up to date.
-    transaction.execute("SELECT pg_advisory_xact_lock(4854, 1)").await?;
+    let mut transaction = begin_schema_change(connection).await?;
     if needs_install(&mut transaction).await? {
         transaction.execute(INSTALL).await?;
     }

@@ -212,7 +212,7 @@ async fn check_blocked(inner: &Inner) -> bool {
     let blocker = async {
         let mut guard = inner.reads.acquire(deadline).await?;
         let found = write_blockers::find_blocker(guard.connection(), deadline).await;
-        guard.release(found)
+        guard.finish(found).await
     };
     match blocker.await {
         Ok(Some(reason)) => {
@@ -233,7 +233,7 @@ async fn run_probe(inner: &Inner, large: bool) {
         let deadline = inner.ports.clock.instant() + NO_TIMEOUT;
         let mut guard = inner.probes.acquire(deadline).await?;
         let done = write_blockers::probe_write(guard.connection(), large, deadline).await;
-        guard.release(done)
+        guard.finish(done).await
     });
     let mut unknown = 0;
     while unknown < MAX_INCONCLUSIVE_CHECKS {

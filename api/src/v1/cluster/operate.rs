@@ -156,9 +156,9 @@ pub(super) async fn remove(
 
 /// Resume a restored cluster
 ///
-/// The cluster then delivers messages and checks the health of services again. Has no effect if the cluster was not restored,
-/// or was resumed before. Transactions that were open in the backup stay paused: start
-/// their participants, then resume transactions.
+/// The cluster then delivers messages and checks the health of services again. Transactions that were open in the backup stay
+/// paused: start their participants, then resume transactions. If the cluster delivers already, this only acknowledges the finding
+/// `data_loss`, if there is one.
 #[utoipa::path(
     post,
     path = "/api/v1/cluster/resume",
@@ -179,11 +179,16 @@ pub(super) async fn resume(
     let state = hub.read_control(true, deadline).await?;
     // A cluster that needs no resuming may have nodes of an earlier version, which cannot read the command.
     let resumed = state.restore_hold.is_some();
-    if resumed {
+    let data_loss_acknowledged = !resumed && state.database.loss.is_some();
+    if resumed || data_loss_acknowledged {
         let work = change.propose(&hub, Command::Resume, deadline);
         change.audited(&hub, "cluster.resume", "cluster", work).await?;
     }
-    Ok(Json(ResumeView { resumed, transactions_paused: state.transactions.pause.is_some() }))
+    Ok(Json(ResumeView {
+        resumed,
+        data_loss_acknowledged,
+        transactions_paused: state.transactions.pause.is_some(),
+    }))
 }
 
 /// Finish an upgrade

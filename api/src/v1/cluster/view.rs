@@ -279,6 +279,10 @@ pub struct DrainView {
 pub struct ResumeView {
     /// Whether this call resumed the cluster.
     pub resumed: bool,
+    /// True if this call ended the finding `data_loss`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub data_loss_acknowledged: bool,
     /// Whether transactions are still paused. To resume them, call `POST /transactions/resume`.
     pub transactions_paused: bool,
 }

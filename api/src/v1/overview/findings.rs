@@ -12,6 +12,7 @@ use hub_core::message;
 use hub_core::port::{Backlog, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
+use hub_core::transaction::TransactionId;
 use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -38,7 +39,7 @@ pub enum Severity {
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
-    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
     /// `sagas_stuck`, `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
     /// `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
@@ -54,6 +55,10 @@ pub struct Finding {
     pub node: Option<u64>,
     /// How many messages it concerns.
     pub messages: u64,
+    /// With `data_loss`: the committed transactions that are known to have lost a message.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<String>)]
+    pub transactions: Vec<TransactionId>,
     /// Since when, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -83,6 +88,7 @@ impl Finding {
             service: None,
             node: None,
             messages: 0,
+            transactions: Vec::new(),
             since: None,
             until: None,
             explanation: explanation.into(),
@@ -142,6 +148,7 @@ pub(super) struct Inputs<'a> {
 /// Finds everything that the state shows.
 pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
     let mut found = cluster_findings(inputs);
+    found.extend(data_loss_finding(inputs.state));
     found.extend(pause_finding(inputs.state));
     found.extend(stuck_transactions_finding(inputs.state));
     found.extend(stuck_sagas_finding(inputs.state));
@@ -263,6 +270,32 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
     let explanation = format!("node {}: {}: {}", node.id, trouble.check, trouble.detail);
     let finding = Finding::new("node_check", severity, explanation, &command::health(&node.rest_url));
     Some(Finding { node: Some(node.id.0), ..finding })
+}
+
+fn data_loss_finding(state: &State) -> Option<Finding> {
+    let loss = state.database.loss.as_ref()?;
+    let since = Some(loss.since).filter(|since| *since > Timestamp::EPOCH);
+    let transactions: Vec<_> = loss.commits.iter().copied().collect();
+
+    let span = match since {
+        Some(since) => format!("between {since} and {}", loss.until),
+        None => format!("before {}", loss.until),
+    };
+    let commits = match transactions.as_slice() {
+        [] => String::new(),
+        [only] => format!("; the committed transaction {only} has lost a message"),
+        all => format!(
+            "; {} committed transactions have lost messages (`message-hub overview --output json` lists them)",
+            all.len()
+        ),
+    };
+    let explanation = format!(
+        "PostgreSQL went back in time: messages accepted {span} may be lost, and those delivered or cancelled then may arrive \
+         again{commits}; have the senders repeat them, then acknowledge this"
+    );
+
+    let finding = Finding::new("data_loss", Severity::Critical, explanation, &command::cluster_resume());
+    Some(Finding { since, transactions, ..finding })
 }
 
 fn pause_finding(state: &State) -> Option<Finding> {

@@ -286,7 +286,7 @@ pub(crate) fn explain_stuck(saga: &Saga) -> Option<String> {
         StuckReason::CompensationFailed => format!("{service} has not undone the step \"{name}\"{error}"),
         StuckReason::Restored => {
             format!(
-                "the cluster was restored or recovered, so the saga may have gone beyond the step \"{name}\"{error}: check its participants"
+                "the cluster was restored or recovered, or its database lost writes, so the saga may have gone beyond the step \"{name}\"{error}: check its participants"
             )
         }
     })

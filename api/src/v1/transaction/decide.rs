@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use hub_core::control::{Command, Refusal, TransactionCommand};
+use hub_core::control::{Command, DatabaseCommand, Refusal, TransactionCommand};
 use hub_core::error::code;
 use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::{Outcome, Refused, RequestedPhase, Status, Transaction, TransactionId};
@@ -17,6 +17,7 @@ use super::view::{DecidedView, PreparedView, SplitView, describe_reason};
 use crate::branch_vote::BranchVote;
 use crate::extract::{Params, if_match, reject_body, transaction_id};
 use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, submit};
 use crate::v1::transaction_lookup::{FoundTransaction, SCOPES, find, not_renewable, owns, require_owner};
@@ -36,11 +37,38 @@ pub(super) async fn propose_as_owner(
     if found.archived {
         return Ok(found);
     }
+    if matches!(command, TransactionCommand::RequestPhase { .. }) {
+        roll_back_if_message_lost(hub, &found.transaction, deadline).await?;
+    }
+
     let work = propose(hub, id, command, deadline);
     if owns(&change.caller, &found.transaction) {
         return work.await;
     }
     change.audited(hub, action, id, work).await
+}
+
+/// An external database may have lost a message since it joined, and no marker need show that yet.
+async fn roll_back_if_message_lost(
+    hub: &Hub,
+    transaction: &Transaction,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let Transaction { id, messages, .. } = transaction;
+    if messages.is_empty() || transaction.decision().is_some() || hub.view.current().database.marker.is_none()
+    {
+        return Ok(());
+    }
+
+    let read = hub.consumer_queue.statuses(messages, Consistency::Linearizable, deadline);
+    let found = hub.store_call(deadline, read).await.map_err(read_problem)?;
+    let Some((lost, _)) = messages.iter().zip(found).find(|(_, found)| found.is_none()) else {
+        return Ok(());
+    };
+
+    let command = Command::Database(DatabaseCommand::MessagesLost { messages: vec![(*id, *lost)] });
+    submit(hub, hub.ids.request_id(), command, deadline).await??;
+    Ok(())
 }
 
 /// These commands are idempotent, so no request id needs to be remembered.
@@ -120,7 +148,8 @@ async fn await_phase2(hub: &Hub, mut found: FoundTransaction, outcome: Outcome) 
     found.transaction = wait(hub, &found.transaction, WaitUntil::Ended, deadline).await;
     let done = found.transaction.status().is_final();
     let status = if done { StatusCode::OK } else { StatusCode::ACCEPTED };
-    found.respond(hub, (status, Json(DecidedView::new(&found.transaction, outcome))).into_response())
+    let view = DecidedView::new(&found.transaction, outcome, hub.view.current().database.loss.as_ref());
+    found.respond(hub, (status, Json(view)).into_response())
 }
 
 /// The transaction in the path, and its expected version.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hub_core::control::DataLoss;
 use hub_core::id::{BranchId, MessageId, ServiceName};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
@@ -149,19 +150,30 @@ pub struct DecidedView {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub not_followed: Vec<SplitView>,
+    /// True if it is committed, but the database has lost one of its messages in a failover.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub message_lost: bool,
 }
 
 impl DecidedView {
     /// The view of a transaction with this decision.
     #[must_use]
-    pub fn new(transaction: &Transaction, outcome: Outcome) -> Self {
+    pub fn new(transaction: &Transaction, outcome: Outcome, loss: Option<&DataLoss>) -> Self {
         let status = transaction.status();
         let phase2 = match (status.is_final(), transaction.needs_operator()) {
             (false, _) => Phase2::Pending,
             (true, true) => Phase2::Split,
             (true, false) => Phase2::Done,
         };
-        Self { id: transaction.id, outcome, phase2, status, not_followed: SplitView::all(transaction) }
+        Self {
+            id: transaction.id,
+            outcome,
+            phase2,
+            status,
+            not_followed: SplitView::all(transaction),
+            message_lost: loss.is_some_and(|loss| loss.commits.contains(&transaction.id)),
+        }
     }
 }
 
@@ -320,6 +332,7 @@ pub(super) fn describe_reason(transaction: &Transaction, reason: &Reason) -> Str
         }
         Reason::TimedOut { during } => format!("it timed out while {during}"),
         Reason::RolledBack { by } => format!("{by} rolled it back"),
+        Reason::MessageLost { message } => format!("its message {message} is gone from the database"),
     }
 }
 

@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::database::DatabaseCommandV1;
 use super::frozen::frozen;
 use super::saga::{self, SagaCommandV1};
 use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
-    KIND_ADMIT, KIND_CHANGE_AT, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE, KIND_FINISH_UPGRADE,
-    KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER, KIND_REMOVE,
-    KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING,
-    KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
+    KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER,
+    KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE,
+    KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
-use crate::control::{Command, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
+use crate::control::{Command, DatabaseCommand, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
 use crate::time::Timestamp;
 
@@ -374,6 +375,9 @@ impl codec::Command for Command {
             Self::Schedule(command) => {
                 Envelope::required(KIND_SCHEDULE, 1, &ScheduleCommandV1::from(command.clone()))
             }
+            Self::Database(command) => {
+                Envelope::required(KIND_DATABASE, 1, &DatabaseCommandV1::from(command.clone()))
+            }
             Self::Resume => Envelope::required(KIND_RESUME, 1, &()),
             Self::FinishUpgrade(formats) => Envelope::required(KIND_FINISH_UPGRADE, 1, &formats.number()),
         }
@@ -416,6 +420,7 @@ impl codec::Command for Command {
             }
             KIND_SAGA => Self::Saga(decode_body::<SagaCommandV1>(body)?.into()),
             KIND_SCHEDULE => Self::Schedule(decode_body::<ScheduleCommandV1>(body)?.into()),
+            KIND_DATABASE => Self::Database(decode_body::<DatabaseCommandV1>(body)?.into()),
             KIND_RESUME => {
                 decode_body::<()>(body)?;
                 Self::Resume
@@ -456,6 +461,7 @@ impl codec::Command for Command {
             Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
             Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),
+            Self::Database(DatabaseCommand::MessagesLost { messages }) => 64 + 34 * messages.len(),
             _ => 256,
         }
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::breaker::ConfigV1;
+use super::database::DatabaseStateV1;
 use super::job::{self, JobV1};
 use super::record::RecordV1;
 use super::reply::RefusalV1;
@@ -15,17 +16,17 @@ use super::schedule::{self, FiringV1, ScheduleV1};
 use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
-    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_FIRING,
-    KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER,
-    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD,
-    KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION,
-    KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DATABASE, KIND_SNAPSHOT_DECISIONS,
+    KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB,
+    KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REQUESTS,
+    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
-use crate::control::{Formats, Member, OperatorDecisions, RestoreHold, State};
+use crate::control::{DatabaseState, Formats, Member, OperatorDecisions, RestoreHold, State};
 use crate::id::{InstanceId, MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
 use crate::job::JobId;
 use crate::schedule::{Firing, Schedule};
@@ -254,6 +255,10 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     if state.limits_history_by_default {
         Envelope::required(KIND_SNAPSHOT_HISTORY_LIMIT, 1, &true).write(nil, &mut out);
     }
+    if state.database != DatabaseState::default() {
+        Envelope::required(KIND_SNAPSHOT_DATABASE, 1, &DatabaseStateV1::from(state.database.clone()))
+            .write(nil, &mut out);
+    }
     for one in state.jobs.all().values() {
         job::snapshot_part(one).write(nil, &mut out);
     }
@@ -361,6 +366,9 @@ fn decode_part(
                 Formats::from_number(number).ok_or(CodecError::Unknown { kind: envelope.kind, version })?;
         }
         (KIND_SNAPSHOT_HISTORY_LIMIT, 1) => state.limits_history_by_default = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_DATABASE, 1) => {
+            state.database = decode_body::<DatabaseStateV1>(&envelope.body)?.into()
+        }
         (KIND_SNAPSHOT_JOB, 1) => state.jobs.put(decode_body::<JobV1>(&envelope.body)?.into()),
         (KIND_SNAPSHOT_JOB, 2) => state.jobs.put(job::decode_part_v2(&envelope.body)?),
         (KIND_SNAPSHOT_ORIGINS, 1) => {

@@ -86,6 +86,8 @@ frozen!(enum ReasonV1 of Reason {
     VotedNo { branch: BranchId },
     TimedOut { during: StatusV1 },
     RolledBack { by: Arc<str> },
+    // Written from the formats of version 0.4 on.
+    MessageLost { message: MessageId },
 });
 
 frozen!(struct DecisionV1 of Decision { outcome: OutcomeV1, reason: ReasonV1, at: Timestamp, index: u64 });

@@ -344,7 +344,9 @@ impl World {
     /// Whether a rollback has a cause other than an election.
     pub(crate) fn has_cause(&self) -> bool {
         match self.record.decision().map(|decision| &decision.reason) {
-            Some(Reason::RolledBack { .. } | Reason::TimedOut { .. }) => self.may_abort,
+            Some(Reason::RolledBack { .. } | Reason::MessageLost { .. } | Reason::TimedOut { .. }) => {
+                self.may_abort
+            }
             Some(Reason::VotedNo { .. }) => self.participants.iter().any(|one| one.intent == Intent::Refuses),
             Some(Reason::AllAgreed) | None => true,
         }

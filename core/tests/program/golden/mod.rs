@@ -3,6 +3,7 @@
 //!
 //! `HUB_WRITE_GOLDEN=1` writes missing files, and never changes an existing one.
 
+mod database;
 mod decisions;
 mod jobs;
 mod labels;
@@ -488,7 +489,7 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
     let all = all.chain(decisions::commands()).chain(topics::commands()).chain(labels::commands());
-    let all = all.chain(sagas::commands()).chain(schedules::commands());
+    let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {

@@ -206,6 +206,10 @@ pub(super) fn replies() -> Vec<(&'static str, Reply)> {
         ("reply_transaction_committing", decided(committed, Reason::AllAgreed, None)),
         ("reply_transaction_committed", decided(committed, Reason::AllAgreed, Some(at(5)))),
         ("reply_transaction_refused", decided(aborted, Reason::VotedNo { branch: branch(3) }, None)),
+        (
+            "reply_transaction_message_lost",
+            decided(aborted, Reason::MessageLost { message: MessageId(Uuid::from_u128(5)) }, None),
+        ),
         ("reply_transaction_called_off", decided(aborted, Reason::RolledBack { by: "ops".into() }, None)),
     ];
     let late = [

@@ -46,6 +46,9 @@ pub trait Peers: Send + Sync + 'static {
     /// Index of the last entry in another node's log of each group, as last reported.
     fn logged(&self, node: NodeId) -> BTreeMap<String, u64>;
 
+    /// Whether another node has a leader in this group, as last reported.
+    fn has_leader(&self, node: NodeId, group: Group) -> bool;
+
     /// How a node, including this one, treats encryption between nodes, as last reported.
     fn tls(&self, node: NodeId) -> Option<&'static str>;
 
@@ -121,7 +124,9 @@ impl ControlPort {
             quorum_lost,
             most_up_to_date: quorum_lost.then(|| self.most_up_to_date(&live)),
             status,
-            caught_up: *handle.watch.caught_up.borrow(),
+            // A read barrier shows only that this node reaches the leader, not that the leader reaches it.
+            caught_up: *handle.watch.caught_up.borrow() && handle.admin.has_had_leader_contact(),
+            peers_have_leader: live.iter().any(|node| self.parts.peers.has_leader(*node, handle.group)),
             leaderless_for: leaderless.map(|since| now.saturating_duration_since(since)),
         }
     }

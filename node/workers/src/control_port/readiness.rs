@@ -22,6 +22,8 @@ pub struct GroupFacts {
     pub status: GroupStatus,
     /// Whether this node has caught up once since its start.
     pub caught_up: bool,
+    /// Whether a node that answers has a leader.
+    pub peers_have_leader: bool,
     /// For how long no leader has been known.
     pub leaderless_for: Option<Duration>,
     /// Whether no leader has had a majority for longer than an election takes.
@@ -132,11 +134,15 @@ fn no_quorum_detail(facts: &GroupFacts) -> String {
 }
 
 /// The check of `control`. Without a majority, the registry is served as last known: degraded, but in service. That requires
-/// that the node knows something: it was a member when it stopped, and has waited for a leader since its start.
+/// that the node knows something: it was a member when it stopped, and has waited for a leader since its start. If its
+/// peers have a leader, it goes on waiting: a rolling restart would stop the next node, and lose the quorum.
 fn control_check(facts: &GroupFacts, is_member: bool) -> (CheckStatus, String) {
     let behind = lag(&facts.status);
     let waited = facts.leaderless_for.is_some_and(|since| since >= FIRST_CONTACT_TIMEOUT);
-    if facts.quorum_lost && (facts.caught_up || (is_member && waited)) {
+    if !facts.caught_up && facts.leaderless_for.is_some() && facts.peers_have_leader {
+        let detail = "the other nodes have a leader, which has not reached this node since its start: it may still use an old address";
+        (CheckStatus::Failing, detail.to_owned())
+    } else if facts.quorum_lost && (facts.caught_up || (is_member && waited)) {
         let cause = no_quorum_detail(facts);
         (CheckStatus::Degraded, format!("the last known registry is served: {cause}"))
     } else if !facts.caught_up && facts.leaderless_for.is_some() {
@@ -249,6 +255,7 @@ mod tests {
         GroupFacts {
             status,
             caught_up: true,
+            peers_have_leader: false,
             leaderless_for: None,
             quorum_lost: false,
             is_voter: true,
@@ -292,6 +299,20 @@ mod tests {
             (ReadinessFacts { control: electing(), ..facts() }, CheckStatus::Degraded),
             (ReadinessFacts { control: lost(), ..facts() }, CheckStatus::Degraded),
             (alone(ReadinessFacts { control: restarted(60), ..facts() }), CheckStatus::Degraded),
+            (
+                alone(ReadinessFacts {
+                    control: GroupFacts { peers_have_leader: true, ..restarted(60) },
+                    ..facts()
+                }),
+                CheckStatus::Failing,
+            ),
+            (
+                alone(ReadinessFacts {
+                    control: GroupFacts { peers_have_leader: true, ..lost() },
+                    ..facts()
+                }),
+                CheckStatus::Degraded,
+            ),
             (alone(ReadinessFacts { control: restarted(1), ..facts() }), CheckStatus::Failing),
             (
                 alone(ReadinessFacts { control: restarted(60), is_member: false, ..facts() }),

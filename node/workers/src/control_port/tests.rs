@@ -47,6 +47,10 @@ impl GroupAdmin for FakeGroup {
         self.status.lock().clone()
     }
 
+    fn has_had_leader_contact(&self) -> bool {
+        true
+    }
+
     fn has_lost_majority(&self) -> bool {
         self.lost.load(Ordering::Relaxed)
     }
@@ -144,6 +148,10 @@ impl Peers for FakePeers {
 
     fn applied(&self, _: NodeId) -> BTreeMap<String, u64> {
         BTreeMap::new()
+    }
+
+    fn has_leader(&self, _: NodeId, _: Group) -> bool {
+        false
     }
 
     fn logged(&self, node: NodeId) -> BTreeMap<String, u64> {

@@ -21,6 +21,9 @@ pub trait GroupAdmin: Send + Sync + 'static {
     /// Whether no leader has had a majority for longer than an election takes.
     fn has_lost_majority(&self) -> bool;
 
+    /// Whether a leader has reached this node since its start, or it has led itself.
+    fn has_had_leader_contact(&self) -> bool;
+
     /// Hands leadership to `to`, or to the best other voter, from any node. Waits until it has moved, and returns the new
     /// leader.
     async fn transfer(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, ClusterError>;

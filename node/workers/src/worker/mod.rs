@@ -21,6 +21,7 @@ pub mod labels;
 pub mod leases;
 #[cfg(test)]
 mod loopback;
+pub mod markers;
 pub mod projector;
 pub mod relay;
 pub mod rescheduler;

@@ -15,9 +15,10 @@ use uuid::Uuid;
 use super::batch::{Batch, PendingRow, RowOutcome};
 use super::queue::WriteUnit;
 use super::{dedup, statement, unstorable};
-use crate::postgres::error::{PgError, execute_command};
+use crate::postgres::error::PgError;
 use crate::postgres::inner::Inner;
 use crate::postgres::load::Load;
+use crate::postgres::session::{Isolation, Purpose};
 use crate::postgres::{DeadLetterNotice, Outgoing};
 
 /// The backoff before a statement is repeated.
@@ -103,7 +104,7 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
     let rows: Vec<&PendingRow> = full.iter().filter_map(|(at, _)| batch.rows.get(*at)).collect();
     let mut guard = inner.work.acquire(deadline).await?;
     let found = dedup::find_existing(guard.connection(), &rows, inner.ports.node, deadline).await;
-    let mut existing = guard.release(found)?;
+    let mut existing = guard.finish(found).await?;
     for (at, bound) in full {
         if let Some(row) = batch.rows.get_mut(at) {
             match existing.remove(&row.message.id.0) {
@@ -224,19 +225,18 @@ async fn try_write(
 ) -> Result<(), PgError> {
     let during = "writing messages";
     let shard = inner.shards.acquire();
-    let mut guard = inner.work.acquire_for_accept(deadline).await?;
-    let connection = guard.connection();
+    let transaction = batch.atomic.then_some(Isolation::ReadCommitted);
+    let mut guard = inner.work.acquire_as(Purpose::Accept, transaction, deadline).await?;
+
     let mut committed = false;
     let work = async {
-        if batch.atomic {
-            execute_command(connection, during, deadline, "BEGIN").await?;
-        }
-        let new = statement::insert(connection, batch.open(), &inner.ports, shard.number, deadline).await?;
-        committed = !batch.atomic && !new.is_empty();
+        let new =
+            statement::insert(guard.connection(), batch.open(), &inner.ports, shard.number, deadline).await?;
+        committed = !guard.in_transaction() && !new.is_empty();
         let old: Vec<&PendingRow> = batch.open().filter(|row| !new.contains(&row.message.id.0)).collect();
         let mut outcomes = HashMap::new();
         if !old.is_empty() {
-            outcomes = dedup::find_existing(connection, &old, inner.ports.node, deadline).await?;
+            outcomes = dedup::find_existing(guard.connection(), &old, inner.ports.node, deadline).await?;
             if outcomes.len() < old.len() {
                 // A key or a message was deleted between the two statements.
                 let code = "40001".to_owned();
@@ -244,16 +244,15 @@ async fn try_write(
             }
         }
         let refused = batch.has_rejection() || outcomes.values().any(RowOutcome::is_rejection);
-        if batch.atomic {
-            let end = if refused { "ROLLBACK" } else { "COMMIT" };
-            execute_command(connection, during, deadline, end).await?;
+        if batch.atomic && refused {
+            guard.roll_back().await?;
         }
         outcomes.extend(new.into_iter().map(|id| (id, RowOutcome::Inserted)));
         Ok(outcomes)
     };
     let done = work.await;
-    let closed = if batch.atomic { guard.release_after_transaction(done) } else { guard.release(done) };
-    let outcomes = match closed {
+
+    let outcomes = match guard.finish(done).await {
         // The new messages are committed. Only looking up the others failed.
         Err(error @ (PgError::Rejected { .. } | PgError::Corrupt(_))) if committed => {
             return Err(PgError::Indeterminate { during, reason: error.to_string() });

@@ -12,6 +12,7 @@ use super::statement;
 use crate::postgres::Ports;
 use crate::postgres::error::{PgError, execute_command};
 use crate::postgres::inner::Inner;
+use crate::postgres::session::{Isolation, Purpose};
 
 /// Refuses the messages that made the server fail with `fault`; returns whether there are any.
 pub(super) async fn reject_unstorable(
@@ -25,9 +26,10 @@ pub(super) async fn reject_unstorable(
         HashSet::from([only.message.id.0])
     } else {
         let shard = inner.shards.acquire();
-        let mut guard = inner.work.acquire_for_accept(deadline).await?;
+        let mut guard =
+            inner.work.acquire_as(Purpose::Accept, Some(Isolation::ReadCommitted), deadline).await?;
         let found = bisect(guard.connection(), &open, &inner.ports, shard.number, deadline).await;
-        let found = guard.release_after_transaction(found)?;
+        let found = guard.finish(found).await?;
         inner.shards.release(shard);
         found
     };
@@ -50,6 +52,8 @@ async fn bisect(
     deadline: Instant,
 ) -> Result<HashSet<Uuid>, PgError> {
     let during = "trying to write messages";
+    execute_command(connection, during, deadline, "SAVEPOINT trial").await?;
+
     let mut unstorable = HashSet::new();
     let mut failed = vec![rows];
     while let Some(rows) = failed.pop() {
@@ -59,9 +63,8 @@ async fn bisect(
         }
         let (first, second) = rows.split_at(rows.len() / 2);
         for half in [first, second] {
-            execute_command(connection, during, deadline, "BEGIN").await?;
             let tried = statement::insert(connection, half.iter().copied(), ports, shard, deadline).await;
-            execute_command(connection, during, deadline, "ROLLBACK").await?;
+            execute_command(connection, during, deadline, "ROLLBACK TO SAVEPOINT trial").await?;
             match tried {
                 Err(error) if error.is_data_exception() => failed.push(half),
                 tried => drop(tried?),

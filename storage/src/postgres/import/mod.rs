@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use hub_core::port::Clock;
 use hub_core::time::Timestamp;
 use secrecy::SecretString;
-use sqlx::{Connection, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use super::clock_offset::ClockOffset;
 use super::connector::Connector;
 use super::error::{PgError, execute_command, with_deadline};
+use super::session::{self, SessionKind};
 use super::setup::{self, SetupError};
 use crate::copy::{CopyProgress, Origin};
 
@@ -23,10 +24,6 @@ pub use destination::DestinationState;
 
 /// Differs from the name used by hubs, because connected hubs are counted by theirs.
 const APPLICATION_NAME: &str = "message-hub-store-copy";
-const SESSION_SETTINGS: &str = "SET statement_timeout = 0; SET idle_in_transaction_session_timeout = '5min'; \
-     SET client_min_messages = warning; SET timezone = 'UTC'; \
-     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
-
 /// Time limits for connecting, for one batch of the copy, and for the migrations and the final counts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -36,7 +33,7 @@ const COUNT_HUB_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity WHERE da
      AND pid <> pg_backend_pid() AND application_name = 'message-hub'";
 const BEGIN_COPY: &str = "INSERT INTO store_copy (cluster, node, entry) VALUES ($1, $2, $3)";
 const NOW: &str = "SELECT hub_millis(hub_now())";
-/// Held until this session ends.
+/// Held until this session ends, so it is not for a shared one. There, the recorded progress stops one of two copies.
 const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(4854, 3)";
 const HAS_ONLY_COPIED_ROWS: &str = "SELECT count(*) = (SELECT messages FROM store_copy) FROM messages";
 const FINISH_COPY: &str = "UPDATE store_copy SET finished_at = coalesce(finished_at, hub_now()) \
@@ -93,7 +90,7 @@ impl Import {
         origin: Origin,
         clock: &dyn Clock,
     ) -> Result<DestinationState, ImportError> {
-        let mut connection = connect(url, clock).await?;
+        let (mut connection, _) = connect(url, clock).await?;
         let deadline = clock.instant() + BATCH_TIMEOUT;
         with_timeout(clock.instant() + BATCH_TIMEOUT, setup::pending_migrations(&mut connection)).await?;
         let state = destination::inspect(&mut connection, origin, deadline).await?;
@@ -115,7 +112,7 @@ impl Import {
         clock: Arc<dyn Clock>,
         start_over: bool,
     ) -> Result<(Self, DestinationState), ImportError> {
-        let mut connection = connect(url, &*clock).await?;
+        let (mut connection, session) = connect(url, &*clock).await?;
         let database = with_timeout(
             clock.instant() + LONG_OPERATION_TIMEOUT,
             setup::prepare_connection(&mut connection),
@@ -123,16 +120,12 @@ impl Import {
         .await?
         .id;
         let deadline = clock.instant() + BATCH_TIMEOUT;
-        execute_command(&mut connection, "setting up the session", deadline, SESSION_SETTINGS).await?;
-        let locked = sqlx::query_scalar(TRY_LOCK).fetch_one(&mut connection);
-        if !with_deadline("looking for other copies", deadline, locked).await? {
-            return Err(ImportError::Mismatch(
-                "another process is copying into the same database".to_owned(),
-            ));
+        if session == SessionKind::Dedicated {
+            ensure_no_other_copy(&mut connection, deadline).await?;
         }
         let clock_offset = measure_clock_offset(&mut connection, &*clock, deadline).await?;
         let during = "beginning the copy";
-        execute_command(&mut connection, during, deadline, "BEGIN").await?;
+        execute_command(&mut connection, during, deadline, AssertSqlSafe(session::begin_long())).await?;
         execute_command(&mut connection, during, deadline, "LOCK TABLE store_copy IN EXCLUSIVE MODE").await?;
         let mut state = destination::inspect(&mut connection, origin, deadline).await?;
         if !matches!(state, DestinationState::Finished(_)) {
@@ -204,14 +197,20 @@ impl Import {
             .bind(destination::cluster_text(self.origin.cluster))
             .bind(self.origin.node.cast_signed())
             .bind(self.origin.entry.cast_signed());
-        let finished =
-            with_deadline("finishing the copy", deadline, finish.execute(&mut self.connection)).await?;
-        if finished.rows_affected() != 1 {
+        if self.execute_alone("finishing the copy", finish, deadline).await? != 1 {
             return Err(ImportError::Mismatch("the copy is no longer in the database".to_owned()));
         }
         drop(self.connection.close().await);
         Ok(())
     }
+}
+
+async fn ensure_no_other_copy(connection: &mut PgConnection, deadline: Instant) -> Result<(), ImportError> {
+    let locked = sqlx::query_scalar(TRY_LOCK).fetch_one(connection);
+    if with_deadline("looking for other copies", deadline, locked).await? {
+        return Ok(());
+    }
+    Err(ImportError::Mismatch("another process is copying into the same database".to_owned()))
 }
 
 /// Fails if a hub is connected.
@@ -236,10 +235,11 @@ async fn measure_clock_offset(
     Ok(ClockOffset::measure(before, database_time, clock.moment()))
 }
 
-async fn connect(url: &SecretString, clock: &dyn Clock) -> Result<PgConnection, ImportError> {
+async fn connect(url: &SecretString, clock: &dyn Clock) -> Result<(PgConnection, SessionKind), ImportError> {
     let connector = Connector::new(url)?.with_application_name(APPLICATION_NAME);
-    Ok(setup::with_connection(&connector, clock.instant() + CONNECT_TIMEOUT, async |connection| {
-        Ok(connection)
+    Ok(setup::with_connection(&connector, clock.instant() + CONNECT_TIMEOUT, async |mut connection| {
+        let session = setup::check_pooler(&connector, &mut connection).await?;
+        Ok((connection, session))
     })
     .await?)
 }

@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use hub_core::audit::Record;
 use hub_core::message::Status;
-use sqlx::Row;
+use sqlx::postgres::PgArguments;
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, Postgres, Row};
 use uuid::Uuid;
 
 use super::{BATCH_TIMEOUT, Import, ImportError, LONG_OPERATION_TIMEOUT, statements};
@@ -14,7 +16,7 @@ use crate::copy::{
 };
 use crate::postgres::error::{PgError, execute_command, with_deadline};
 use crate::postgres::text::Charset;
-use crate::postgres::{archive, audit};
+use crate::postgres::{archive, audit, session};
 
 const DAY_MS: i64 = 86_400_000;
 /// Maximum number of attempts in one statement. Each can hold a kilobyte.
@@ -95,8 +97,8 @@ impl Import {
     /// Writes the record of operators' actions. Existing rows stay.
     pub(crate) async fn write_audits(&mut self, records: &[Record]) -> Result<(), ImportError> {
         let deadline = self.clock.instant() + BATCH_TIMEOUT;
-        let written = audit::insert(records, Charset::Unicode).execute(&mut self.connection);
-        with_deadline("writing what operators did", deadline, written).await?;
+        self.execute_alone("writing what operators did", audit::insert(records, Charset::Unicode), deadline)
+            .await?;
         Ok(())
     }
 
@@ -108,7 +110,7 @@ impl Import {
             ended.iter().map(|one| one.ended_at.as_millis()).collect(),
             ended.iter().map(|one| one.record.clone()).collect(),
         );
-        with_deadline("archiving transactions", deadline, written.execute(&mut self.connection)).await?;
+        self.execute_alone("archiving transactions", written, deadline).await?;
         Ok(())
     }
 
@@ -166,8 +168,8 @@ impl Import {
     async fn ensure_partitions(&mut self, rows: &[StoredMessage], deadline: Instant) -> Result<(), PgError> {
         for made in rows.iter().map(|row| row.message.id.timestamp_ms()) {
             if self.partitions.0.insert(made.div_euclid(DAY_MS)) {
-                let make = sqlx::query(MAKE_PARTITION).bind(made).execute(&mut self.connection);
-                with_deadline("making partitions", deadline, make).await?;
+                self.execute_alone("making partitions", sqlx::query(MAKE_PARTITION).bind(made), deadline)
+                    .await?;
             }
         }
         Ok(())
@@ -193,8 +195,27 @@ impl Import {
         Ok(rare.iter().filter(|row| row.status == Status::DeadLetter).count() as u64)
     }
 
+    /// Runs a statement in a transaction of its own. Returns the number of rows that it affected.
+    pub(super) async fn execute_alone(
+        &mut self,
+        during: &'static str,
+        query: Query<'_, Postgres, PgArguments>,
+        deadline: Instant,
+    ) -> Result<u64, PgError> {
+        self.begin_batch(deadline).await?;
+        let done = with_deadline(during, deadline, query.execute(&mut self.connection)).await?;
+        execute_command(&mut self.connection, during, deadline, "COMMIT").await?;
+        Ok(done.rows_affected())
+    }
+
     async fn begin_batch(&mut self, deadline: Instant) -> Result<(), PgError> {
-        execute_command(&mut self.connection, "beginning a part of the copy", deadline, "BEGIN").await
+        execute_command(
+            &mut self.connection,
+            "beginning a part of the copy",
+            deadline,
+            AssertSqlSafe(session::begin_long()),
+        )
+        .await
     }
 
     /// Records the progress in the same transaction.

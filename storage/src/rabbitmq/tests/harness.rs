@@ -135,6 +135,7 @@ impl Hub {
             clock: Arc::clone(&clock),
             ids,
             slots: slots.clone(),
+            control: None,
             outbox: Some(Arc::new(broker.publisher_handle())),
             metrics: postgres::Metrics::register(&registry).unwrap(),
         };

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use hub_core::port::Clock;
+use hub_storage::postgres::prepare;
 use hub_storage::suite::{self, BACKLOG, Harness, ManualClock, database_clock_hook, make_partitions};
+use hub_test_servers::{Kind, Server};
 
-use super::harness::{Node, TestDatabase};
+use super::harness::{Node, TestDatabase, deadline};
 
 async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
     let db = tables.clone_schema(number).await;
@@ -35,7 +37,28 @@ async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_passes_every_case() {
-    let tables = TestDatabase::with_manual_clock().await;
+    run_all_cases(TestDatabase::with_manual_clock().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgres_passes_every_case_behind_pgbouncer_with_serializable_as_the_default() {
+    let server = Server::launch_with(
+        Kind::PostgresHa,
+        &["-c", "default_transaction_isolation=serializable", "-c", "fsync=off"],
+    )
+    .await
+    .unwrap();
+    server.exec(&["ha", "stop-standby"]).await.unwrap();
+    // A database cannot be cloned while the pooler keeps a connection to it.
+    server.exec(&["ha", "pooler", "server_idle_timeout=1"]).await.unwrap();
+
+    let tables = TestDatabase { url: server.url() };
+    prepare(&tables.secret(), deadline()).await.unwrap();
+    tables.sql(suite::INSTALL_MANUAL_CLOCK).await;
+    run_all_cases(tables).await;
+}
+
+async fn run_all_cases(tables: TestDatabase) {
     let cases = suite::cases();
     make_partitions(tables.connect().await).await.unwrap();
     let runs = cases.iter().enumerate().map(|(number, case)| run_case(number, &tables, case));

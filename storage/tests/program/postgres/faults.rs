@@ -22,6 +22,9 @@ use super::harness::{LEASE, Node, TestDatabase, deadline, service, wait_until};
 use super::multi_node::delivered;
 use super::proxy::Proxy;
 
+/// With the end of the query, so that `READ COMMITTED` does not match.
+const COMMIT: &str = "COMMIT\0";
+
 const KILL: &str = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
      WHERE datname = current_database() AND application_name = 'message-hub'";
 
@@ -88,9 +91,15 @@ async fn behind_proxy() -> (TestDatabase, Proxy, Node) {
 async fn behind_proxy_with(outbox: Option<Arc<dyn Outbox>>) -> (TestDatabase, Proxy, Node) {
     let db = TestDatabase::migrated().await;
     let proxy = Proxy::start(&db.url).await;
-    let node = Node::start_with_outbox(outbox, proxy.url(), 1, Arc::new(RealClock), |options| {
-        options.flushers = 1;
-    });
+    let node = Node::start_with_ports(
+        |ports| ports.outbox = outbox,
+        proxy.url(),
+        1,
+        Arc::new(RealClock),
+        |options| {
+            options.flushers = 1;
+        },
+    );
     for _ in 0..3 {
         node.accept(node.message("warm")).await.unwrap();
     }
@@ -198,7 +207,7 @@ async fn claims_that_nobody_got_are_given_back() {
     node.accept(node.message("target")).await.unwrap();
     let want =
         hub_core::port::FreeSlots { target: service("target"), count: 1, lease: Duration::from_secs(3_600) };
-    proxy.cut_response_to("COMMIT", false);
+    proxy.cut_response_to(COMMIT, false);
     let lost = node.store.claim(vec![want], deadline()).await;
     assert!(matches!(lost, Err(StoreError::Unknown(_))), "{lost:?}");
     assert_eq!(proxy.cuts(), 1);
@@ -333,7 +342,7 @@ async fn a_claim_that_was_rolled_back_takes_no_other_with_it() {
     let (db, proxy, node) = behind_proxy().await;
     node.accept(node.message("target")).await.unwrap();
     let want = || vec![FreeSlots { target: service("target"), count: 1, lease: LEASE }];
-    proxy.cut_before("COMMIT");
+    proxy.cut_before(COMMIT);
     let lost = node.store.claim(want(), deadline()).await;
     assert!(matches!(lost, Err(StoreError::Unknown(_))), "{lost:?}");
     let held = "SELECT count(*) FROM deliveries WHERE owner IS NOT NULL AND attempt = 1";

@@ -10,13 +10,14 @@ use hub_core::port::{
     StoreError,
 };
 use hub_core::time::Timestamp;
-use hub_storage::postgres::{self, Metrics, Options, Outbox, Ports, Store};
+use hub_storage::postgres::{self, Metrics, Options, Ports, Store};
 use hub_storage::suite::{
     INSTALL_MANUAL_CLOCK, ManualClock, RealClock, SequentialIds, TestSlots, plain_message,
 };
 use hub_test_servers::{Kind, Namespace};
 use prometheus::Registry;
 use secrecy::SecretString;
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -60,7 +61,9 @@ impl TestDatabase {
     }
 
     pub(crate) async fn connect(&self) -> PgConnection {
-        PgConnection::connect(&self.url).await.unwrap()
+        // PgBouncer refuses this parameter.
+        let options = self.url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None);
+        PgConnection::connect_with(&options).await.unwrap()
     }
 
     pub(crate) async fn sql(&self, text: &str) {
@@ -142,12 +145,12 @@ impl Node {
         clock: Arc<dyn Clock>,
         change: impl FnOnce(&mut Options),
     ) -> Self {
-        Self::start_with_outbox(None, url, number, clock, change)
+        Self::start_with_ports(|_| {}, url, number, clock, change)
     }
 
-    /// Starts a node with an optional broker.
-    pub(crate) fn start_with_outbox(
-        outbox: Option<Arc<dyn Outbox>>,
+    /// Starts a node with a broker, or with a control state.
+    pub(crate) fn start_with_ports(
+        change_ports: impl FnOnce(&mut Ports),
         url: &str,
         number: u64,
         clock: Arc<dyn Clock>,
@@ -157,14 +160,16 @@ impl Node {
         change(&mut options);
         let slots = Arc::new(TestSlots::default());
         let ids = Arc::new(NodeIds { ids: SequentialIds::default(), node: number });
-        let ports = Ports {
+        let mut ports = Ports {
             node: NodeId(number),
             clock: Arc::clone(&clock),
             ids: ids.clone(),
             slots: slots.clone(),
-            outbox,
+            outbox: None,
+            control: None,
             metrics: Metrics::register(&Registry::new()).unwrap(),
         };
+        change_ports(&mut ports);
         let (service, store) = options.build(ports).unwrap();
         let stop = CancellationToken::new();
         #[expect(clippy::disallowed_methods, reason = "the test is the lifecycle")]

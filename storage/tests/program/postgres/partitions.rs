@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, SettleOutcome, Settlement};
-use hub_core::message::{Attempt, Filter, Fingerprint, IdempotencyKey};
+use hub_core::message::{Attempt, Filter, Fingerprint, IdempotencyKey, NewMessage};
 use hub_core::port::{Clock, Consistency, DeliveryQueue, MessageStore};
 use hub_core::time::Timestamp;
 use hub_storage::suite::ManualClock;
 
-use super::harness::{Node, TestDatabase, advance, deadline};
+use super::harness::{Node, TestDatabase, advance, deadline, wait_until};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -149,5 +149,58 @@ async fn a_message_that_becomes_old_does_not_wait_for_the_search_through_dead_le
     advance(&db, &clock, DAY).await;
     let swept = node.store.sweep(&|_| true, DAY, 100, deadline()).await.unwrap();
     assert_eq!(swept.pruned, 1);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_was_delivered_late_is_pruned_although_every_sweep_is_full() {
+    let second = Duration::from_secs(1);
+    let db = TestDatabase::with_manual_clock().await;
+    let clock = Arc::new(ManualClock::default());
+    let node = Node::start_with(&db.url, 1, clock.clone(), |_| {});
+    let deliver_at = Some(clock.now().plus(second * 3));
+    let late = node.accept(NewMessage { deliver_at, ..node.message("target") }).await.unwrap();
+
+    for _ in 0..10 {
+        node.accept(node.message("target")).await.unwrap();
+        deliver(&node).await;
+        advance(&db, &clock, second * 2).await;
+        node.store.sweep(&|_| true, second, 1, deadline()).await.unwrap();
+    }
+
+    assert!(node.store.get(late.id, Consistency::Linearizable, deadline()).await.unwrap().is_none());
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_dead_letters_do_not_keep_the_space_of_their_day() {
+    let db = TestDatabase::with_manual_clock().await;
+    let clock = Arc::new(ManualClock::default());
+    let node = Node::start_with(&db.url, 1, clock.clone(), |_| {});
+    many_dead_letters(&db).await;
+    db.sql("UPDATE messages SET content = to_json(repeat('x', 1000))").await;
+    db.sql("DELETE FROM messages WHERE id NOT IN (SELECT id FROM messages ORDER BY ctid DESC LIMIT 3)").await;
+    db.sql("VACUUM messages").await;
+    let size = async || db.query_i64("SELECT pg_total_relation_size('messages_20270115')").await;
+    let sweep_after = async |time| {
+        advance(&db, &clock, time).await;
+        node.store.sweep(&|_| true, DAY, 100, deadline()).await.unwrap();
+    };
+
+    sweep_after(DAY).await;
+    assert!(size().await > 10 << 20, "its last messages are not old yet");
+
+    let mut reader = db.connect().await;
+    sqlx::raw_sql("BEGIN; SELECT count(*) FROM messages").execute(&mut reader).await.unwrap();
+    sweep_after(DAY).await;
+    assert!(size().await > 10 << 20, "the sweep does not wait for a reader");
+    sqlx::raw_sql("COMMIT").execute(&mut reader).await.unwrap();
+
+    wait_until("the partition is compacted", || async {
+        sweep_after(Duration::from_secs(60)).await;
+        size().await < 1 << 20
+    })
+    .await;
+    assert_eq!(db.query_i64("SELECT count(*) FROM message_status WHERE status = 'dead_letter'").await, 3);
     node.stop().await;
 }

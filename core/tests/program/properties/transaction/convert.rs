@@ -190,7 +190,7 @@ pub(super) fn model_transaction(one: &Transaction) -> Tx {
                 Reason::AllAgreed => ModelReason::Agreed,
                 Reason::VotedNo { branch } => ModelReason::No(number(branch.as_str())),
                 Reason::TimedOut { during } => ModelReason::Late(during.as_str()),
-                Reason::RolledBack { .. } => ModelReason::CalledOff,
+                Reason::RolledBack { .. } | Reason::MessageLost { .. } => ModelReason::CalledOff,
             };
             let commits = decision.outcome == Outcome::Committed;
             let at = decision.at.as_millis();

@@ -5,18 +5,22 @@ mod moves;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::control::{ArchiveRow, Command, SagaCommand, State};
+use hub_core::id::SagaId;
 use hub_core::port::TransactionStore;
 use hub_core::reloadable::Reloadable;
 use hub_core::saga::RETENTION;
+use hub_core::time::Timestamp;
 
 use self::metrics::Metrics;
 use self::moves::MoveRunner;
 use super::driver::{Ports, StepError, retry};
+use super::markers::Markers;
 use super::watcher::Watcher;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
@@ -24,11 +28,20 @@ const ARCHIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Most sagas in one write to the archive.
 const ARCHIVE_BATCH: usize = 250;
 
+/// The sagas in the control state that this leader has written to the archive.
+#[derive(Default)]
+struct Archived {
+    ids: HashSet<SagaId>,
+    /// The database may have lost them if it has gone back in time since.
+    rewound_at: Option<Timestamp>,
+}
+
 /// Drives sagas while this node leads.
 pub struct SagaDriver {
     ports: Ports,
     archive: Arc<dyn TransactionStore>,
     moves: Arc<MoveRunner>,
+    markers: Markers,
     metrics: Metrics,
 }
 
@@ -42,11 +55,13 @@ impl SagaDriver {
         archive: Arc<dyn TransactionStore>,
         watcher: Arc<Watcher>,
         retention: Reloadable<Duration>,
+        markers: Markers,
         registry: &prometheus::Registry,
     ) -> Result<Self, prometheus::Error> {
         let metrics = Metrics::register(registry, &ports)?;
         Ok(Self {
-            moves: Arc::new(MoveRunner::new(ports.clone(), watcher, retention)),
+            moves: Arc::new(MoveRunner::new(ports.clone(), watcher, retention, markers.clone())),
+            markers,
             ports,
             archive,
             metrics,
@@ -55,8 +70,9 @@ impl SagaDriver {
 
     async fn lead(&self) {
         let archiving = async {
+            let mut archived = Archived::default();
             loop {
-                retry("archive sagas", || self.archive_ended()).await;
+                archived = retry("archive sagas", || self.archive_ended(&archived)).await;
                 tokio::time::sleep(ARCHIVE_INTERVAL).await;
             }
         };
@@ -68,17 +84,34 @@ impl SagaDriver {
         }
     }
 
-    async fn archive_ended(&self) -> Result<(), StepError> {
-        let ended = self.ports.registry.borrow().sagas.ended().clone();
-        let before = self.ports.clock.now().minus(RETENTION);
-        let old: Vec<_> = ended.values().filter(|saga| saga.updated_at <= before).collect();
-        for batch in old.chunks(ARCHIVE_BATCH) {
+    /// Archives the sagas that have ended, and forgets the old ones. An external database gets them at once, so that a failover in
+    /// the minute before they are forgotten cannot lose their idempotency keys.
+    async fn archive_ended(&self, earlier: &Archived) -> Result<Archived, StepError> {
+        let state = self.ports.registry.borrow().clone();
+        let rewound_at = state.database.rewound_at;
+        let now = self.ports.clock.now();
+        let forget_until = now.minus(RETENTION);
+        let archive_until = if self.markers.is_active() { now } else { forget_until };
+        let ended_by = |time| state.sagas.ended().values().filter(move |saga| saga.updated_at <= time);
+
+        let is_archived = |id| earlier.rewound_at == rewound_at && earlier.ids.contains(&id);
+        let new: Vec<_> = ended_by(archive_until).filter(|saga| !is_archived(saga.id)).collect();
+        for batch in new.chunks(ARCHIVE_BATCH) {
             let rows = batch.iter().map(|saga| ArchiveRow::for_saga(saga)).collect();
             self.archive.write_archive(rows, self.ports.deadline()).await?;
-            let ids = batch.iter().map(|saga| saga.id).collect();
-            self.ports.propose(Command::Saga(SagaCommand::Forget { ids })).await?;
         }
-        Ok(())
+
+        let old: Vec<_> = ended_by(forget_until).map(|saga| saga.id).collect();
+        if !new.is_empty() || !old.is_empty() {
+            self.markers.record().await?;
+        }
+        if self.ports.registry.borrow().database.rewound_at == rewound_at {
+            for batch in old.chunks(ARCHIVE_BATCH) {
+                self.ports.propose(Command::Saga(SagaCommand::Forget { ids: batch.to_vec() })).await?;
+            }
+        }
+
+        Ok(Archived { ids: ended_by(archive_until).map(|saga| saga.id).collect(), rewound_at })
     }
 
     fn record_changes(&self, before: &State, after: &State) {

@@ -12,6 +12,7 @@ use hub_core::saga::{Instruction, Observation, Outcome, Report, Saga};
 use tokio::sync::Semaphore;
 
 use crate::worker::driver::{Ports, RETRY_BACKOFF, StepError};
+use crate::worker::markers::Markers;
 use crate::worker::watcher::{Until, Watcher};
 
 /// Most calls to the store at a time. A new leader has work for every open saga, and must not crowd out the senders.
@@ -21,12 +22,18 @@ pub(super) struct MoveRunner {
     ports: Ports,
     watcher: Arc<Watcher>,
     retention: Reloadable<Duration>,
+    markers: Markers,
     calls: Semaphore,
 }
 
 impl MoveRunner {
-    pub(super) fn new(ports: Ports, watcher: Arc<Watcher>, retention: Reloadable<Duration>) -> Self {
-        Self { ports, watcher, retention, calls: Semaphore::new(MAX_CONCURRENT_CALLS) }
+    pub(super) fn new(
+        ports: Ports,
+        watcher: Arc<Watcher>,
+        retention: Reloadable<Duration>,
+        markers: Markers,
+    ) -> Self {
+        Self { ports, watcher, retention, markers, calls: Semaphore::new(MAX_CONCURRENT_CALLS) }
     }
 
     pub(super) async fn run(self: Arc<Self>, saga: Arc<Saga>) {
@@ -94,9 +101,18 @@ impl MoveRunner {
     }
 
     async fn read_instruction(&self, saga: &Saga) -> Result<Instruction, StepError> {
-        let Ports { registry, control, clock, .. } = &self.ports;
-        let message = self.limited(|deadline| self.observe(saga.current.message, deadline)).await?;
-        let instruction = saga.instruction(message, clock.now(), *self.retention.get());
+        let Ports { registry, control, .. } = &self.ports;
+        let instruction = self.instruction_from_store(saga).await?;
+
+        if matches!(instruction, Instruction::Report(_)) && self.markers.is_active() {
+            // The saga goes on only from an end that the database cannot lose unnoticed. The second read shows a failover between
+            // the first one and the marker.
+            self.markers.record().await?;
+            if self.instruction_from_store(saga).await? != instruction {
+                return Err(StoreError::Unknown("the end of the message has changed".to_owned()).into());
+            }
+        }
+
         if instruction == Instruction::Send {
             // The message is missing. Another leader may have finished this move long ago.
             control.read_barrier(self.ports.deadline()).await?;
@@ -105,6 +121,11 @@ impl MoveRunner {
             }
         }
         Ok(instruction)
+    }
+
+    async fn instruction_from_store(&self, saga: &Saga) -> Result<Instruction, StoreError> {
+        let message = self.limited(|deadline| self.observe(saga.current.message, deadline)).await?;
+        Ok(saga.instruction(message, self.ports.clock.now(), *self.retention.get()))
     }
 
     async fn observe(&self, id: MessageId, deadline: Instant) -> Result<Option<Observation>, StoreError> {

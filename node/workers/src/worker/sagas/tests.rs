@@ -34,7 +34,15 @@ impl Fixture {
         let archive = harness.embedded.store.clone();
         harness.spawn(poller);
         harness.spawn(
-            SagaDriver::new(ports, archive, watcher, retention.into(), &prometheus::Registry::new()).unwrap(),
+            SagaDriver::new(
+                ports,
+                archive,
+                watcher,
+                retention.into(),
+                Markers::default(),
+                &prometheus::Registry::new(),
+            )
+            .unwrap(),
         );
 
         let template =
@@ -239,7 +247,7 @@ async fn a_stuck_saga_whose_dead_letter_is_deleted_sends_nothing_until_it_is_ret
     // A new leader finds nothing to do.
     let ports = fixture.harness.ports.clone();
     let (watcher, _) = Watcher::new(ports.queue.clone(), ports.clock.clone());
-    Arc::new(MoveRunner::new(ports, watcher, DAY.into())).run(stuck.clone()).await;
+    Arc::new(MoveRunner::new(ports, watcher, DAY.into(), Markers::default())).run(stuck.clone()).await;
     assert_eq!((fixture.status(message).await, fixture.saga()), (None, stuck));
 
     fixture.harness.control.apply(Command::Saga(SagaCommand::Retry { id: fixture.id, message }));

@@ -24,6 +24,8 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Time limit for one sweep.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A sweep that takes longer does not grow.
+const QUICK_SWEEP: Duration = Duration::from_secs(1);
 /// The delay when a sweep left more to do, so that others get their turn.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// The shortest interval before the next known end.
@@ -47,6 +49,8 @@ pub struct Options {
     pub dead_letters: Reloadable<DeadLetterLimits>,
     /// Maximum messages of each kind that one sweep ends; default 1,000.
     pub limit: u32,
+    /// While sweeps are quick and leave more to do, their limit doubles up to this; default 1,000.
+    pub max_limit: u32,
     /// The longest interval; default 5 s. A message written since the last sweep may end earlier than that sweep knew, and is
     /// then ended late by up to this interval. (In any case, no attempt starts after the end.)
     pub max_interval: Duration,
@@ -64,6 +68,7 @@ impl Default for Options {
             }
             .into(),
             limit: 1_000,
+            max_limit: 1_000,
             max_interval: Duration::from_secs(5),
         }
     }
@@ -110,6 +115,16 @@ impl Options {
         let dead_letters = DeadLetterRetention::new(self.dead_letters.clone(), &ports.metrics)?;
         Ok(Sweeper { messages: MessageSweeper { options: self, ports, swept }, dead_letters })
     }
+
+    /// The limit after a sweep. With a fixed one, the fixed cost of each sweep would bound the rate of deletions.
+    fn next_limit(&self, limit: u32, result: &Result<SweepReport, StoreError>, elapsed: Duration) -> u32 {
+        let next = match result {
+            Ok(report) if report.more && elapsed < QUICK_SWEEP => limit.saturating_mul(2),
+            Ok(_) => limit / 2,
+            Err(_) => self.limit,
+        };
+        next.min(self.max_limit).max(self.limit)
+    }
 }
 
 impl Ports {
@@ -151,6 +166,7 @@ impl MessageSweeper {
     async fn run(&self, tokens: &ShutdownTokens, dead: UnboundedSender<dead_letter_log::DeadLetterEvent>) {
         let mut leadership = self.ports.leadership.clone();
         let mut delay = BATCH_DELAY;
+        let mut limit = self.options.limit;
         let mut purge_at = self.ports.clock.instant();
         loop {
             tokio::select! {
@@ -167,10 +183,12 @@ impl MessageSweeper {
                 delay = MIN_INTERVAL;
                 continue;
             }
-            tokio::select! {
-                () = tokens.soft.cancelled() => return,
-                result = self.sweep() => delay = self.on_swept(result, &dead),
-            }
+
+            let started = self.ports.clock.instant();
+            let Some(result) = tokens.soft.run_until_cancelled(self.sweep(limit)).await else { return };
+            limit = self.options.next_limit(limit, &result, self.ports.clock.instant() - started);
+            delay = self.on_swept(result, &dead);
+
             if self.ports.clock.instant() >= purge_at {
                 tokio::select! {
                     () = tokens.soft.cancelled() => return,
@@ -184,12 +202,12 @@ impl MessageSweeper {
         }
     }
 
-    async fn sweep(&self) -> Result<SweepReport, StoreError> {
+    async fn sweep(&self, limit: u32) -> Result<SweepReport, StoreError> {
         let services = self.ports.registry.borrow().services.clone();
         let registered = move |name: &ServiceName| services.contains_key(name);
         let deadline = self.ports.clock.instant() + SWEEP_TIMEOUT;
         let retention = *self.options.retention.get();
-        self.ports.store.sweep(&registered, retention, self.options.limit, deadline).await
+        self.ports.store.sweep(&registered, retention, limit, deadline).await
     }
 
     /// Deletes some of the old records of what operators did, and some of the old transactions. Returns when to continue.

@@ -240,6 +240,7 @@ impl Harness {
             archive_retention: HOUR * 3,
             dead_letters: DeadLetterLimits::default().into(),
             limit: 7,
+            max_limit: 7,
             max_interval: HOUR,
         };
         let sweeper = options.build(ports).unwrap();
@@ -341,4 +342,16 @@ async fn a_restored_cluster_keeps_everything_until_it_is_resumed() {
     harness.lead(2, true);
     harness.swept().await;
     harness.finish().await;
+}
+
+#[test]
+fn the_limit_doubles_while_quick_sweeps_leave_more_and_falls_otherwise() {
+    let options = Options { max_limit: 10_000, ..Options::default() };
+    let swept = |more| Ok(SweepReport { more, ..SweepReport::default() });
+
+    assert_eq!(options.next_limit(4_000, &swept(true), Duration::ZERO), 8_000);
+    assert_eq!(options.next_limit(8_000, &swept(true), Duration::ZERO), 10_000);
+    assert_eq!(options.next_limit(8_000, &swept(true), QUICK_SWEEP), 4_000);
+    assert_eq!(options.next_limit(1_000, &swept(false), Duration::ZERO), 1_000);
+    assert_eq!(options.next_limit(8_000, &Err(StoreError::Overloaded), Duration::ZERO), 1_000);
 }

@@ -16,6 +16,7 @@ use super::session::Session;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::Registry;
 use crate::worker::breaker;
+use crate::worker::markers::Markers;
 
 /// Time limit for one attempt to have the leadership confirmed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,6 +33,8 @@ pub struct Ports {
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Held messages, and the archive.
     pub store: Arc<dyn TransactionStore>,
+    /// Shows whether the store has lost writes.
+    pub markers: Markers,
     /// Calls participants.
     pub outbound: Outbound,
     /// Their breakers.
@@ -88,6 +91,7 @@ impl Coordinator {
                 self.wait_until(|state| !state.transactions_paused()).await;
                 self.confirm_leadership().await;
                 let formats = self.ports.registry.borrow().formats;
+                let rewound_at = self.ports.registry.borrow().database.rewound_at;
                 let session = Session::new(&self.ports, &self.caller, seen.term);
                 let resolver = HeldMessageResolver::new(&self.ports, &self.caller);
                 tokio::select! {
@@ -99,6 +103,8 @@ impl Coordinator {
                     // After an upgrade, the hub also looks for decisions that were lost in a recovery. Only a new session
                     // considers transactions that have not changed.
                     () = self.wait_until(|state| state.formats != formats) => {}
+                    // A new session also archives again what the database may have lost.
+                    () = self.wait_until(|state| state.database.rewound_at != rewound_at) => {}
                     () = session.run() => {}
                     () = resolver.run() => {}
                 }

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use hub_core::control::{Command, DriverStep, TransactionCommand};
-use hub_core::id::{BranchId, MessageId, RequestId};
-use hub_core::port::{HoldResolution, ProposeError, StoreError, Submitted};
+use hub_core::id::{BranchId, RequestId};
+use hub_core::port::{HoldResolution, ProposeError, StoreError, Submitted, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{
     Branch, BranchEnd, Call, MAX_BRANCHES, Outcome, Participant, Phase, RETENTION, Status, Transaction,
@@ -22,6 +22,8 @@ use uuid::Uuid;
 use super::caller::{BranchTask, ParticipantCaller, STUCK_RETRY_INTERVAL};
 use super::coordinator::Ports;
 use super::lost::DecisionSearch;
+use crate::worker::driver::StepError;
+use crate::worker::markers::Markers;
 
 /// Time limit for a report to the cluster or the store.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +51,9 @@ enum Completion {
     Voted(TransactionId, BranchId, Option<Vote>),
     DecisionSent(TransactionId, BranchId, Option<BranchEnd>),
     Proposed(Vec<DriverStep>, Result<(), ProposeError>),
-    Settled(Vec<Arc<Transaction>>, Result<(), StoreError>),
+    Settled(Vec<Arc<Transaction>>, Result<(), StepError>),
+    /// Whether the archive is known to still have these.
+    Verified(Vec<TransactionId>, Result<(), StoreError>),
     Archived(Vec<Arc<Transaction>>, Result<(), StoreError>),
 }
 
@@ -326,10 +330,7 @@ impl<'a> Session<'a> {
                 self.steps.push(DriverStep::Expired(id));
             }
         }
-        while let Some((at, id)) = self.evictions.first().copied().filter(|(at, _)| *at <= now) {
-            self.evictions.remove(&(at, id));
-            self.steps.push(DriverStep::Forget(id));
-        }
+        self.evict(now);
         self.propose_steps();
         self.settle();
         self.archive();
@@ -386,16 +387,17 @@ impl<'a> Session<'a> {
         }
         self.settling = true;
         let mut transactions = Vec::new();
-        let mut resolutions = Vec::new();
-        while resolutions.len() < MAX_SETTLE_BATCH {
+        let mut messages = 0;
+        while messages < MAX_SETTLE_BATCH {
             let Some(transaction) = self.unsettled.pop() else { break };
-            resolutions.extend(hold_resolutions(&transaction));
+            messages += transaction.messages.len();
             transactions.push(transaction);
         }
         let store = Arc::clone(&self.ports.store);
         let deadline = self.ports.clock.instant() + WRITE_TIMEOUT;
+        let markers = self.ports.markers.clone();
         let work = async move {
-            let sent = store.end_hold(resolutions, deadline).await.map(drop);
+            let sent = end_holds(&*store, &markers, &transactions, deadline).await;
             if let Err(error) = &sent {
                 tracing::debug!(%error, "messages of transactions could not be released or cancelled yet");
                 tokio::time::sleep(RETRY_BACKOFF).await;
@@ -414,8 +416,9 @@ impl<'a> Session<'a> {
         let ended: Vec<_> = self.ended.drain(..self.ended.len().min(MAX_BATCH_SIZE)).collect();
         let store = Arc::clone(&self.ports.store);
         let deadline = self.ports.clock.instant() + WRITE_TIMEOUT;
+        let markers = self.ports.markers.clone();
         let work = async move {
-            let sent = store.archive(ended.clone(), deadline).await;
+            let sent = store.archive(ended.clone(), deadline).and_then(|()| markers.record()).await;
             if let Err(error) = &sent {
                 tracing::debug!(%error, "ended transactions could not be archived yet");
                 tokio::time::sleep(RETRY_BACKOFF).await;
@@ -423,6 +426,20 @@ impl<'a> Session<'a> {
             Completion::Archived(ended, sent)
         };
         self.work.push(work.boxed());
+    }
+
+    /// Forgets the transactions that are due, once a marker shows that the database has not lost them.
+    fn evict(&mut self, now: Timestamp) {
+        let mut due = Vec::new();
+        while let Some((at, id)) = self.evictions.first().copied().filter(|(at, _)| *at <= now) {
+            self.evictions.remove(&(at, id));
+            due.push(id);
+        }
+
+        if !due.is_empty() {
+            let markers = self.ports.markers.clone();
+            self.work.push(async move { Completion::Verified(due, markers.record().await) }.boxed());
+        }
     }
 
     fn on_completion(&mut self, completion: Completion) {
@@ -443,6 +460,12 @@ impl<'a> Session<'a> {
                     Ok(()) => self.steps.extend(transactions.iter().map(|one| DriverStep::Settled(one.id))),
                     Err(_) => self.unsettled.extend(transactions),
                 }
+            }
+            Completion::Verified(ids, Ok(())) => self.steps.extend(ids.into_iter().map(DriverStep::Forget)),
+            Completion::Verified(ids, Err(error)) => {
+                tracing::debug!(%error, "ended transactions could not be forgotten yet");
+                let again = self.ports.clock.now().plus(WRITE_TIMEOUT);
+                self.evictions.extend(ids.into_iter().map(|id| (again, id)));
             }
             Completion::Archived(ended, sent) => {
                 self.archiving = false;
@@ -497,11 +520,33 @@ impl<'a> Session<'a> {
     }
 }
 
-/// What to do with the messages of a decided transaction.
-fn hold_resolutions(transaction: &Transaction) -> Vec<(MessageId, HoldResolution)> {
-    let Some(decision) = transaction.decision() else { return Vec::new() };
-    let resolution = HoldResolution::from(decision.outcome);
-    transaction.messages.iter().map(|id| (*id, resolution.clone())).collect()
+/// Releases or drops the messages of decided transactions. No message is lost unnoticed: either it is missing now, or it precedes
+/// the marker.
+async fn end_holds(
+    store: &dyn TransactionStore,
+    markers: &Markers,
+    transactions: &[Arc<Transaction>],
+    deadline: Instant,
+) -> Result<(), StepError> {
+    let mut messages = Vec::new();
+    let mut resolutions = Vec::new();
+    for transaction in transactions {
+        let Some(decision) = transaction.decision() else { continue };
+        for message in &transaction.messages {
+            messages.push((transaction.id, *message));
+            resolutions.push((*message, HoldResolution::from(decision.outcome)));
+        }
+    }
+
+    markers.record().await?;
+    let statuses = store.end_hold(resolutions, deadline).await?;
+
+    let missing = messages
+        .into_iter()
+        .zip(statuses)
+        .filter_map(|(message, status)| status.is_none().then_some(message))
+        .collect();
+    markers.report_missing(missing).await
 }
 
 /// How many of these steps go into one report. The two steps of an early abort stay together: if the acknowledgement came in a

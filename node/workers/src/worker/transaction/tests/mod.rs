@@ -78,6 +78,7 @@ impl Harness {
             clock: Arc::clone(&clock) as _,
             ids: Arc::new(Ids::new()),
             tracer: None,
+            markers: crate::worker::markers::Markers::default(),
             metrics: prometheus::Registry::new(),
         };
         let coordinator = ports.build().unwrap();

@@ -1,0 +1,46 @@
+//! What the hub needs to notice an external database that went back in time. See [`DatabaseState`](crate::control::DatabaseState).
+
+use std::time::Instant;
+
+use async_trait::async_trait;
+
+use super::{ReadError, StoreError};
+use crate::control::{Marker, State};
+use crate::time::Timestamp;
+
+/// What a database says about a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerStatus {
+    /// It has the marker.
+    Present,
+    /// It has lost the marker.
+    Missing {
+        /// When the newest of its markers was written; [`Timestamp::EPOCH`] if it has none.
+        since: Timestamp,
+    },
+}
+
+/// The markers in a database.
+#[async_trait]
+pub trait MarkerStore: Send + Sync + 'static {
+    /// Writes `marker` if the database has `previous`. Returns whether it did. The marker is as durable as a message.
+    async fn write_marker(
+        &self,
+        previous: Option<Marker>,
+        marker: Marker,
+        deadline: Instant,
+    ) -> Result<bool, StoreError>;
+
+    /// Looks for a marker. Fails on a standby, which may still get it.
+    async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError>;
+
+    /// A number that changes whenever any node accepts, claims or ends a message.
+    async fn change_token(&self, deadline: Instant) -> Result<i64, StoreError>;
+}
+
+/// Gives a store the control state.
+#[async_trait]
+pub trait ControlReader: Send + Sync + 'static {
+    /// A state with every marker that was recorded before the call.
+    async fn read(&self, deadline: Instant) -> Result<State, ReadError>;
+}

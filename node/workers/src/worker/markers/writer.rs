@@ -1,0 +1,157 @@
+//! Writes the markers while this node leads, and tells the cluster when the database has lost one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hub_core::control::{Command, DatabaseCommand, Formats, Marker, State};
+use hub_core::log_throttle::LogThrottle;
+use hub_core::port::{Consistency, IdSource, MarkerStatus, MarkerStore};
+use hub_core::reloadable::Reloadable;
+use hub_core::time::Timestamp;
+use prometheus::PullingGauge;
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+use super::{Markers, Shared};
+use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::worker::driver::{Ports, StepError};
+
+/// Without requests, the interval between two checks. A shorter loss of plain messages may go unnoticed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// Most messages in one lookup.
+const LOOKUP_BATCH: usize = 1_000;
+
+/// See the module.
+pub struct MarkerWriter {
+    shared: Shared,
+    store: Arc<dyn MarkerStore>,
+    ids: Arc<dyn IdSource>,
+    requests: Mutex<mpsc::UnboundedReceiver<oneshot::Sender<()>>>,
+}
+
+impl MarkerWriter {
+    /// Creates the writer and its handle. `retention` is how long the store keeps messages that have ended.
+    ///
+    /// # Errors
+    /// Its metric is registered already.
+    pub fn new(
+        ports: Ports,
+        store: Arc<dyn MarkerStore>,
+        ids: Arc<dyn IdSource>,
+        retention: Reloadable<Duration>,
+        registry: &prometheus::Registry,
+    ) -> Result<(Self, Markers), prometheus::Error> {
+        let state = ports.registry.clone();
+        registry.register(Box::new(PullingGauge::new(
+            "hub_postgres_data_loss",
+            "1 if PostgreSQL has lost writes, until an operator acknowledges that",
+            Box::new(move || state.borrow().database.loss.is_some().into()),
+        )?))?;
+
+        let (requests, receiver) = mpsc::unbounded_channel();
+        let shared = Shared { ports, retention, requests };
+        Ok((
+            Self { shared: shared.clone(), store, ids, requests: Mutex::new(receiver) },
+            Markers(Some(shared)),
+        ))
+    }
+
+    async fn lead(&self) {
+        let throttle = LogThrottle::default();
+        loop {
+            if let Err(error) = self.write_series().await
+                && throttle.should_log((), self.shared.ports.clock.instant()).is_some()
+            {
+                tracing::warn!(%error, "cannot record a marker; sagas and the messages of transactions wait");
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// Writes markers under a new writer id, until a step fails or the newest marker is missing.
+    async fn write_series(&self) -> Result<(), StepError> {
+        let ports = &self.shared.ports;
+        let mut requests = self.requests.lock().await;
+        // While the database is away, requests time out and are repeated. They must not pile up.
+        let mut waiting: Vec<_> = std::iter::from_fn(|| requests.try_recv().ok()).collect();
+
+        ports.control.read_barrier(ports.deadline()).await?;
+        let mut previous = ports.registry.borrow().database.marker;
+        let mut marker = Marker { writer: self.ids.request_id().0, sequence: 1 };
+        let mut marked_changes = None;
+
+        loop {
+            // An idle database gets no new marker, so that it cannot lose one.
+            let mut is_needed = !waiting.is_empty();
+            if !is_needed {
+                let changes = self.store.change_token(ports.deadline()).await?;
+                is_needed = marked_changes.replace(changes) != Some(changes);
+            }
+
+            if is_needed && self.store.write_marker(previous, marker, ports.deadline()).await? {
+                ports.propose(Command::Database(DatabaseCommand::Marked { previous, marker })).await?;
+                previous = Some(marker);
+                marker.sequence += 1;
+
+                for request in waiting.drain(..) {
+                    // Its caller may have timed out.
+                    let _ = request.send(());
+                }
+            } else if let Some(newest) = previous
+                && let MarkerStatus::Missing { since } =
+                    self.store.find_marker(newest, ports.deadline()).await?
+            {
+                return self.report_rewind(newest, since).await;
+            }
+
+            let _requested_or_due =
+                tokio::time::timeout(CHECK_INTERVAL, requests.recv_many(&mut waiting, usize::MAX)).await;
+        }
+    }
+
+    /// The last step replaces the lost marker. If this node dies before it, the next leader finds the same loss.
+    async fn report_rewind(&self, lost: Marker, since: Timestamp) -> Result<(), StepError> {
+        let ports = &self.shared.ports;
+        tracing::error!(%since, "the database went back in time: see `message-hub overview`");
+        self.report_lost_messages(since).await?;
+
+        let marker = Marker { writer: self.ids.request_id().0, sequence: 1 };
+        self.store.write_marker(None, marker, ports.deadline()).await?;
+        hub_failpoint::hit("rewind_found");
+        ports.propose(Command::Database(DatabaseCommand::Rewound { lost, marker, since })).await
+    }
+
+    /// Looks up the messages of all transactions in the control state.
+    async fn report_lost_messages(&self, since: Timestamp) -> Result<(), StepError> {
+        let ports = &self.shared.ports;
+        let since = since.min(self.shared.retained_since());
+        let transactions = ports.registry.borrow().transactions.all().clone();
+
+        let mut messages = Vec::new();
+        for transaction in transactions.values() {
+            let recent = transaction.messages.iter().filter(|message| message.time() >= since);
+            messages.extend(recent.map(|message| (transaction.id, *message)));
+        }
+
+        for batch in messages.chunks(LOOKUP_BATCH) {
+            let ids: Vec<_> = batch.iter().map(|(_, message)| *message).collect();
+            let found = ports.queue.statuses(&ids, Consistency::Linearizable, ports.deadline()).await?;
+            let lost = batch
+                .iter()
+                .zip(found)
+                .filter_map(|(message, found)| found.is_none().then_some(*message))
+                .collect();
+            self.shared.report_lost(lost).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Worker for MarkerWriter {
+    async fn run(self, tokens: ShutdownTokens) {
+        let is_paused = |state: &State| state.formats < Formats::V0_4;
+        tokens.soft.run_until_cancelled(self.shared.ports.while_leading(is_paused, || self.lead())).await;
+    }
+}

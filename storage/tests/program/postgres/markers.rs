@@ -1,0 +1,87 @@
+//! Markers show that a database went back in time.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use async_trait::async_trait;
+use hub_core::control::{Marker, State};
+use hub_core::id::SagaId;
+use hub_core::message::{Extras, NewMessage, SagaExtras};
+use hub_core::origin::{SagaOrigin, SagaPhase};
+use hub_core::port::{ControlReader, MarkerStatus, MarkerStore as _, ReadError};
+use hub_core::time::Timestamp;
+use hub_storage::suite::ManualClock;
+use uuid::Uuid;
+
+use super::harness::{LEASE, Node, TestDatabase, advance, deadline};
+
+fn marker(writer: u128, sequence: u64) -> Marker {
+    Marker { writer: Uuid::from_u128(writer), sequence }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_later_write_brings_a_lost_marker_back() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let write = async |previous, next| node.store.write_marker(previous, next, deadline()).await.unwrap();
+    let find = async |marker| node.store.find_marker(marker, deadline()).await.unwrap();
+    assert!(write(None, marker(1, 1)).await && write(Some(marker(1, 1)), marker(1, 2)).await);
+    assert_eq!([find(marker(1, 1)).await, find(marker(1, 2)).await], [MarkerStatus::Present; 2]);
+
+    db.sql("UPDATE markers SET sequence = 1, complete_until = hub_time(7000)").await;
+    assert!(!write(Some(marker(1, 2)), marker(1, 3)).await);
+    assert!(write(None, marker(2, 9)).await);
+
+    assert_eq!(find(marker(1, 2)).await, MarkerStatus::Missing { since: Timestamp::from_millis(7_000) });
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_change_token_follows_messages_but_not_markers() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let idle = node.store.change_token(deadline()).await.unwrap();
+
+    node.store.write_marker(None, marker(1, 1), deadline()).await.unwrap();
+    assert_eq!(node.store.change_token(deadline()).await.unwrap(), idle);
+
+    node.accept(node.message("target")).await.unwrap();
+    assert_ne!(node.store.change_token(deadline()).await.unwrap(), idle);
+    node.stop().await;
+}
+
+struct ExpectsMarker(Marker);
+
+#[async_trait]
+impl ControlReader for ExpectsMarker {
+    async fn read(&self, _: Instant) -> Result<State, ReadError> {
+        let mut state = State::default();
+        state.database.marker = Some(self.0);
+        Ok(state)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_without_the_marker_hands_out_plain_messages_but_none_of_a_saga() {
+    let db = TestDatabase::with_manual_clock().await;
+    let clock = Arc::new(ManualClock::default());
+    let control = Arc::new(ExpectsMarker(marker(1, 1)));
+    let node =
+        Node::start_with_ports(|ports| ports.control = Some(control), &db.url, 1, clock.clone(), |_| {});
+    let claim = async || {
+        node.claim("target", 10).await.iter().map(|one| (one.message.id, one.retry_count)).collect::<Vec<_>>()
+    };
+
+    let origin =
+        SagaOrigin { id: SagaId(Uuid::from_u128(1)), step: "pay".parse().unwrap(), phase: SagaPhase::Action };
+    let extras = Extras { saga: Some(SagaExtras { origin, replies: "{}".to_owned() }), ..Extras::default() };
+    let step =
+        node.accept(NewMessage { extras: Some(Arc::new(extras)), ..node.message("target") }).await.unwrap();
+    let plain = node.accept(node.message("target")).await.unwrap();
+    assert_eq!(claim().await, [(plain.id, 0)]);
+
+    node.store.write_marker(None, marker(1, 1), deadline()).await.unwrap();
+    advance(&db, &clock, LEASE / 2).await;
+    assert_eq!(claim().await, [(step.id, 0)]);
+    node.stop().await;
+}
