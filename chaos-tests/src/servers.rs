@@ -41,6 +41,12 @@ impl Servers {
         Ok(Self { postgres, rabbitmq, redis })
     }
 
+    /// Only this store.
+    #[must_use]
+    pub const fn with_postgres(postgres: Server) -> Self {
+        Self { postgres, rabbitmq: None, redis: None }
+    }
+
     /// RabbitMQ.
     ///
     /// # Errors

@@ -4,12 +4,14 @@ mod backlog;
 mod broker_startup_errors;
 mod day_rollover;
 mod degraded;
+mod failover;
 mod harness;
 mod hubs;
 mod long_transaction;
 mod postgres;
 mod rabbitmq;
 mod redis;
+mod rollout;
 mod startup_errors;
 mod write_blockers;
 

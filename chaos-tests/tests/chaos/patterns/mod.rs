@@ -1,6 +1,7 @@
 //! Topics, order, pull, deferral, replies, sagas and schedules, under faults and at their limits.
 
 mod api;
+mod data_loss;
 mod history;
 mod leases;
 mod ledger;
