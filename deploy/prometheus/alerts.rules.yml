@@ -165,6 +165,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
 
+      - alert: MessageHubDataLoss
+        expr: max by (namespace) (hub_postgres_data_loss) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "PostgreSQL has lost acknowledged writes: `message-hub overview` names the span"
+
       - alert: MessageHubVacuumHeldBack
         expr: max by (namespace) (hub_postgres_vacuum_lag_transactions) > 100000
         for: 10m

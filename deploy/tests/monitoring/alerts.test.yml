@@ -329,3 +329,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "A node answers, but does not catch up: `message-hub cluster status` says why"}
+
+  - name: A data loss is an alert until it is acknowledged
+    interval: 1m
+    input_series:
+      - series: hub_postgres_data_loss{job="message-hub", instance="a"}
+        values: 0 1 1 0 0
+    alert_rule_test:
+      - alertname: MessageHubDataLoss
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "PostgreSQL has lost acknowledged writes: `message-hub overview` names the span"}
+      - {alertname: MessageHubDataLoss, eval_time: 4m, exp_alerts: []}

@@ -25,10 +25,21 @@ def answers(container: str, *command: str) -> bool:
     return done.returncode == 0
 
 
+def postgres_container(environment: dict[str, str]) -> str:
+    """The container behind DATABASE_URL."""
+    port = environment["DATABASE_URL"].rpartition(":")[2].partition("/")[0]
+    return docker("ps", "--quiet", "--filter", f"publish={port}")
+
+
+def lose_markers(environment: dict[str, str]) -> None:
+    """Deletes the markers, as a failover to an old standby would."""
+    delete = ("psql", "--username", WORD, "--command", "DELETE FROM markers")
+    until("a marker is lost", lambda: docker("exec", postgres_container(environment), *delete) != "DELETE 0")
+
+
 def begin_and_forget(environment: dict[str, str]) -> None:
     """Begins a transaction in the database that nobody ends."""
-    port = environment["DATABASE_URL"].rpartition(":")[2].partition("/")[0]
-    container = docker("ps", "--quiet", "--filter", f"publish={port}")
+    container = postgres_container(environment)
     forgotten = "BEGIN; SELECT txid_current(); SELECT pg_sleep(3600)"
     docker("exec", "--detach", container, "psql", "--username", WORD, "--command", forgotten)
     active = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"

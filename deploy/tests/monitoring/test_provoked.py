@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from backends import begin_and_forget, servers
+from backends import begin_and_forget, lose_markers, servers
 from conftest import register, stuck_saga
 from hub import Node, Sender, Service, cluster, command, get, nowhere, until
 from prometheus import Prometheus, rules, watching
@@ -127,12 +127,14 @@ def test_a_sender_that_does_not_decide(nodes: list[Node], prometheus: Prometheus
     fires(prometheus, "MessageHubMessagesHeld")
 
 
-def test_a_transaction_that_was_forgotten(tmp_path: Path) -> None:
+def test_a_database_with_a_forgotten_transaction_and_lost_writes(tmp_path: Path) -> None:
     with servers() as environment:
         begin_and_forget(environment)
         # The tables that the first node makes count as transactions.
         with cluster(tmp_path, [environment]) as nodes, watching(tmp_path / "watching", nodes) as watcher:
             fires(watcher, "MessageHubVacuumHeldBack")
+            lose_markers(environment)
+            fires(watcher, "MessageHubDataLoss")
 
 
 def command_in_background(node: Node, *words: str) -> None:
