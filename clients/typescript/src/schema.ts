@@ -13,6 +13,8 @@ export interface components {
        * @description When it was accepted.
        */
       created_at: string;
+      /** @description True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is that of the first response. */
+      deleted?: boolean;
       /**
        * Format: uuid
        * @description Its id.
@@ -21,7 +23,7 @@ export interface components {
       /** @description True when an earlier request with the same key had sent it. */
       replayed?: boolean;
       /**
-       * @description Its state: `pending` or `held` for a new message, and the present one for a repeat.
+       * @description Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`.
        * @example pending
        */
       status: components["schemas"]["MessageStatus"] | string;
@@ -900,6 +902,8 @@ export interface components {
        * @description The transaction.
        */
       id: string;
+      /** @description True if it is committed, but the database has lost one of its messages in a failover. */
+      message_lost?: boolean;
       /** @description Participants that did not follow the decision: settle the part of each by hand, then resolve it. */
       not_followed?: components["schemas"]["SplitView"][];
       /**
@@ -1191,7 +1195,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `transactions_paused`, `transactions_stuck`,
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
        *     `sagas_stuck`, `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
        *     `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
@@ -1216,6 +1220,8 @@ export interface components {
        * @description Since when, if that is known.
        */
       since?: string | null;
+      /** @description With `data_loss`: the committed transactions that are known to have lost a message. */
+      transactions?: string[];
       /**
        * Format: date-time
        * @description When it ends by itself; absent if something has to happen first.
@@ -2659,6 +2665,8 @@ export interface components {
     };
     /** @description The result of resuming a cluster. */
     ResumeView: {
+      /** @description True if this call ended the finding `data_loss`. */
+      data_loss_acknowledged?: boolean;
       /** @description Whether this call resumed the cluster. */
       resumed: boolean;
       /** @description Whether transactions are still paused. To resume them, call `POST /transactions/resume`. */

@@ -627,6 +627,7 @@ class ResumeView(TypedDict):
     The result of resuming a cluster.
     """
 
+    data_loss_acknowledged: NotRequired[bool]
     resumed: bool
     transactions_paused: bool
 
@@ -1115,6 +1116,7 @@ class AcceptedView(TypedDict):
     """
 
     created_at: str
+    deleted: NotRequired[bool]
     id: str
     replayed: NotRequired[bool]
     status: MessageStatus | str
@@ -1347,6 +1349,7 @@ class DecidedView(TypedDict):
     """
 
     id: str
+    message_lost: NotRequired[bool]
     not_followed: NotRequired[list[SplitView]]
     outcome: TransactionOutcome | str
     phase2: Phase2 | str
@@ -1406,6 +1409,7 @@ class Finding(TypedDict):
     service: NotRequired[str | None]
     severity: Severity | str
     since: NotRequired[str | None]
+    transactions: NotRequired[list[str]]
     until: NotRequired[str | None]
 
 
