@@ -259,6 +259,10 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
             .map(|(status, count)| (status.to_string(), json!(count)))
             .collect::<serde_json::Map<_, _>>()
     });
+    let database = header.database.as_ref().map(|database| match database.wal.as_str() {
+        "" => json!({ "id": database.id, "server": database.server, "at": database.at }),
+        _ => json!(database),
+    });
     let document = json!({
         "taken_at": header.at,
         "cluster_id": header.cluster.to_string(),
@@ -271,7 +275,7 @@ fn show(output: Output, summary: &Summary) -> Result<(), Failure> {
         "schedules": schedules,
         "message_count": messages.as_ref().map(|counts| counts.iter().map(|(_, count)| count).sum::<u64>()),
         "messages": counts,
-        "database": header.database,
+        "database": database,
     });
     output.item(&document.to_string().into(), SUMMARY)?;
     match messages.as_deref() {

@@ -39,7 +39,9 @@ fn check_server(report: &Report) -> Finding {
     let found = format!("PostgreSQL {} answers{way}", report.server);
     if report.read_only {
         let found = format!("{found}, but takes no writes: it is a standby, or was made read-only");
-        return Finding::failing(PART, code::DATABASE_SILENT, found);
+        let cure =
+            Some("promote the server or allow writes, or point DATABASE_URL at the primary".to_owned());
+        return Finding { cure, ..Finding::failing(PART, code::DATABASE_SILENT, found) };
     }
     if let Some(trouble) = &report.write_problem {
         let found = format!("{found}, but takes no messages: {trouble}");

@@ -81,10 +81,20 @@ impl ConsumerQueue for Store {
     async fn statuses(
         &self,
         ids: &[MessageId],
-        _consistency: Consistency,
+        consistency: Consistency,
         deadline: Instant,
     ) -> Result<Vec<Option<Summary>>, StoreError> {
-        let found = record::summaries(self.inner(), ids, deadline).await.map_err(PgError::into_read_error)?;
+        let read = || record::summaries(self.inner(), ids, deadline);
+        let mut found = read().await.map_err(PgError::into_read_error)?;
+
+        // Only a primary can say that a message is missing. The first read may have come just before a promotion.
+        if consistency == Consistency::Linearizable && ids.iter().any(|id| !found.contains_key(id)) {
+            if !self.is_writable(deadline).await? {
+                return Err(PgError::Blocked("it is a standby, or was made read-only".to_owned()).into());
+            }
+            found = read().await.map_err(PgError::into_read_error)?;
+        }
+
         Ok(ids.iter().map(|id| found.get(id).cloned()).collect())
     }
 

@@ -26,7 +26,7 @@ use super::{
 use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
 /// The store and delivery queue of this node; cheap to clone. Accepting messages and signals require its
-/// [`Service`](super::Service) to run. Reads see only committed rows, so [`Consistency`] makes no difference.
+/// [`Service`](super::Service) to run. Reads see only committed rows, so they need no read barrier.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,

@@ -12,7 +12,7 @@ use hub_core::message;
 use hub_core::port::{Backlog, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
-use hub_core::transaction::TransactionId;
+use hub_core::transaction::{self, TransactionId};
 use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -277,6 +277,7 @@ fn data_loss_finding(state: &State) -> Option<Finding> {
     let since = Some(loss.since).filter(|since| *since > Timestamp::EPOCH);
     let transactions: Vec<_> = loss.commits.iter().copied().collect();
 
+    let resume = command::cluster_resume();
     let span = match since {
         Some(since) => format!("between {since} and {}", loss.until),
         None => format!("before {}", loss.until),
@@ -289,13 +290,20 @@ fn data_loss_finding(state: &State) -> Option<Finding> {
             all.len()
         ),
     };
+    let forgotten = if loss.until.since(loss.since) > transaction::RETENTION {
+        "; transactions that ended over a minute before the failover are not listed, and their messages may be lost, or held again \
+         (`message-hub messages list --status held`)"
+    } else {
+        ""
+    };
     let explanation = format!(
         "PostgreSQL went back in time: messages accepted {span} may be lost, and those delivered or cancelled then may arrive \
-         again{commits}; have the senders repeat them, then acknowledge this"
+         again{commits}{forgotten}; have the senders repeat what has not arrived, and only then end this finding with `{resume}`"
     );
 
-    let finding = Finding::new("data_loss", Severity::Critical, explanation, &command::cluster_resume());
-    Some(Finding { since, transactions, ..finding })
+    // The command erases the span and the list, so it is not offered as the next step.
+    let finding = Finding::new("data_loss", Severity::Critical, explanation, "");
+    Some(Finding { since, transactions, action: None, ..finding })
 }
 
 fn pause_finding(state: &State) -> Option<Finding> {

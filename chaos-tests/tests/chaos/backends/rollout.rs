@@ -8,8 +8,8 @@ use hub_chaos_tests::proxy::FaultProxy;
 use hub_chaos_tests::servers::{Backends, ServerSet};
 use hub_chaos_tests::{scenario, sizes, wait};
 
-/// Longer than a node waits for a leader before it serves without one.
-const OBSERVATION: Duration = Duration::from_secs(10);
+/// Longer than a node waits for a leader before it serves without one: 15 s with the profile `wan`.
+const OBSERVATION: Duration = Duration::from_secs(22);
 
 #[test]
 fn a_restarted_node_is_unready_until_the_leader_of_its_peers_reaches_it() -> anyhow::Result<()> {

@@ -8,12 +8,16 @@ use hub_core::control::{Marker, State};
 use hub_core::id::SagaId;
 use hub_core::message::{Extras, NewMessage, SagaExtras};
 use hub_core::origin::{SagaOrigin, SagaPhase};
-use hub_core::port::{ControlReader, MarkerStatus, MarkerStore as _, ReadError};
+use hub_core::port::{
+    Consistency, ConsumerQueue as _, ControlReader, MarkerStatus, MarkerStore as _, ReadError,
+};
 use hub_core::time::Timestamp;
+use hub_storage::postgres::prepare;
 use hub_storage::suite::ManualClock;
+use hub_test_servers::{Kind, Server};
 use uuid::Uuid;
 
-use super::harness::{LEASE, Node, TestDatabase, advance, deadline};
+use super::harness::{LEASE, Node, TestDatabase, advance, deadline, wait_until};
 
 fn marker(writer: u128, sequence: u64) -> Marker {
     Marker { writer: Uuid::from_u128(writer), sequence }
@@ -83,5 +87,26 @@ async fn a_database_without_the_marker_hands_out_plain_messages_but_none_of_a_sa
     node.store.write_marker(None, marker(1, 1), deadline()).await.unwrap();
     advance(&db, &clock, LEASE / 2).await;
     assert_eq!(claim().await, [(step.id, 0)]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_is_not_believed_that_a_marker_or_a_message_is_missing() {
+    let server = Server::launch(Kind::PostgresHa).await.unwrap();
+    prepare(&server.url().into(), deadline()).await.unwrap();
+    server.exec(&["ha", "use-standby"]).await.unwrap();
+    let has_tables = "SELECT pg_is_in_recovery() AND to_regclass('markers') IS NOT NULL";
+    wait_until("the standby answers", || async { server.sql(has_tables).await.unwrap() == "t" }).await;
+    let node = Node::start(&server.url(), 1);
+
+    let marker = node.store.find_marker(marker(1, 1), deadline()).await.unwrap_err();
+    let message = node
+        .store
+        .statuses(&[node.message("target").id], Consistency::Linearizable, deadline())
+        .await
+        .unwrap_err();
+
+    assert!(marker.to_string().contains("standby"), "{marker}");
+    assert!(message.to_string().contains("standby"), "{message}");
     node.stop().await;
 }
