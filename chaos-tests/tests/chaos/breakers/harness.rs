@@ -296,6 +296,12 @@ impl Harness {
         self.servers.as_ref().context("a test with PostgreSQL")?.sql(sql).await
     }
 
+    /// How many markers the leaders have written to the database; none with the built-in store.
+    pub(super) async fn markers(&self) -> anyhow::Result<u64> {
+        let Some(servers) = &self.servers else { return Ok(0) };
+        Ok(servers.sql("SELECT coalesce(sum(sequence), 0) FROM markers").await?.trim().parse()?)
+    }
+
     /// The index of each node, by its id.
     pub(super) async fn node_indexes(&self) -> anyhow::Result<HashMap<u64, usize>> {
         let mut indexes = HashMap::new();

@@ -21,13 +21,24 @@ const INSTANCES: usize = 10;
 /// Seconds between two checks of an instance, or two of its heartbeats.
 const INTERVAL: u64 = 10;
 
-/// The last index of the control log, and how many commands about breakers all nodes have written to it.
+/// The entries of the control log, without those of markers: there is one a second while messages change.
+async fn entries_without_markers(harness: &Harness) -> anyhow::Result<u64> {
+    wait::until("no marker is on its way to the log", TRANSITION_TIMEOUT, async || {
+        let markers = harness.markers().await?;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let index = harness.cluster.view(0).await?.groups.control.last_log_index;
+        Ok((harness.markers().await? == markers).then(|| index - markers))
+    })
+    .await
+}
+
+/// Those entries, and how many commands about breakers all nodes have written to the log.
 async fn log_counters(harness: &Harness) -> anyhow::Result<(u64, u64)> {
     let mut commands = 0;
     for node in harness.nodes() {
         commands += harness.metric(node, "hub_breaker_log_entries_total{").await? as u64;
     }
-    Ok((harness.cluster.view(0).await?.groups.control.last_log_index, commands))
+    Ok((entries_without_markers(harness).await?, commands))
 }
 
 /// Waits until nothing has been written to the log for a moment. Returns the same numbers as [`log_counters`].
@@ -46,7 +57,7 @@ fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Resul
     scenario::run_concurrently("breakers-entries", async |folder| {
         let mut harness = Box::pin(Harness::start_stable(folder, Store::Postgres)).await?;
         // Long enough that no probe is due before the trip has been counted.
-        let settings = json!({ "reset_timeout_s": 5, "max_open_s": 5 });
+        let settings = json!({ "reset_timeout_s": 10, "max_open_s": 10 });
         let path = format!("circuit-breakers/{FAILING}/config");
         harness.call(0, Method::PUT, &path, Some(&settings)).await?.success()?;
         let count = sizes::current().deliveries;
@@ -77,7 +88,7 @@ fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Resul
         let view = harness.breaker(0, FAILING).await?;
         anyhow::ensure!(!view.is_closed(), "{view:?}");
         // Three reset timeouts pass: a probe is due after the first.
-        harness.wait_hub_seconds(15).await?;
+        harness.wait_hub_seconds(30).await?;
         let after = log_counters(&harness).await?;
         let now = harness.breaker(0, FAILING).await?;
         anyhow::ensure!(before == after, "open with an empty queue: {before:?} became {after:?}");
