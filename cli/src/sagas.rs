@@ -2,15 +2,19 @@
 
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
-use hub_core::id::{SagaId, StepName};
+use hub_core::error::code;
+use hub_core::id::{SagaId, ServiceName, StepName};
 use hub_core::parse;
-use hub_core::saga::Status;
-use message_hub_client::{Answer, Call, push_query};
+use hub_core::saga::{Status, StuckReason};
+use hub_devtools::pluralize;
+use message_hub_client::{Answer, Call, Client, Error, push_query};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::args::ClientArgs;
 use super::messages::{PageArgs, with_wait};
 use super::output::Column;
+use super::pages::read_all;
 use super::{Exit, Failure, Output, arg_parsers, completers, output, time_args};
 
 const BASE: &str = "/api/v1/sagas";
@@ -102,9 +106,25 @@ enum Command {
         wait: Option<u32>,
     },
     /// Make a saga compensate, unless it has reached its pivot.
-    Abort(DecisionArgs),
+    Abort {
+        #[command(flatten)]
+        saga: SagaArg,
+        /// Why, for the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
     /// Send the message of a stuck saga again.
-    Retry(DecisionArgs),
+    Retry {
+        /// The saga.
+        #[arg(required_unless_present = "service", add = ArgValueCompleter::new(completers::sagas))]
+        id: Option<SagaId>,
+        /// Retry all sagas that are stuck at this service, except those that a restore has stopped.
+        #[arg(long, conflicts_with = "id", add = ArgValueCompleter::new(completers::services))]
+        service: Option<ServiceName>,
+        /// Why, for the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
     /// Move a stuck saga on, after you have settled its step by hand.
     Resolve {
         #[command(flatten)]
@@ -128,19 +148,11 @@ struct SagaArg {
     id: SagaId,
 }
 
-#[derive(Debug, clap::Args)]
-struct DecisionArgs {
-    #[command(flatten)]
-    saga: SagaArg,
-    /// Why, for the audit log.
-    #[arg(long, value_name = "TEXT")]
-    reason: Option<String>,
-}
-
-impl DecisionArgs {
-    fn call(self, action: &str) -> Call {
-        Call::post(format!("{BASE}/{}/{action}", self.saga.id)).reason(self.reason)
-    }
+#[derive(Deserialize)]
+struct StuckSaga {
+    id: SagaId,
+    target_service: ServiceName,
+    stuck_reason: String,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
@@ -165,12 +177,61 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             return output.page(&client.send(Call::get(path)).await?.body, LIST);
         }
         Command::Get { saga, wait } => with_wait(Call::get(format!("{BASE}/{}", saga.id)), wait),
-        Command::Abort(decision) => decision.call("abort"),
-        Command::Retry(decision) => decision.call("retry"),
+        Command::Abort { saga, reason } => Call::post(format!("{BASE}/{}/abort", saga.id)).reason(reason),
+        Command::Retry { id: Some(id), reason, .. } => retry(id, reason),
+        Command::Retry { id: None, service, reason } => {
+            return retry_all(&client, output, service, reason).await;
+        }
         Command::Resolve { saga, outcome, note, step } => Call::post(format!("{BASE}/{}/resolve", saga.id))
             .json(json!({ "outcome": outcome, "note": note, "step": step }).to_string()),
     };
     show(output, &client.send(call).await?)
+}
+
+fn retry(id: SagaId, reason: Option<String>) -> Call {
+    Call::post(format!("{BASE}/{id}/retry")).reason(reason)
+}
+
+async fn retry_all(
+    client: &Client,
+    output: Output,
+    service: Option<ServiceName>,
+    reason: Option<String>,
+) -> Result<(), Failure> {
+    let stuck: Vec<StuckSaga> = read_all(client, &format!("{BASE}?status=stuck&limit=1000")).await?;
+    let (restored, wanted): (Vec<_>, Vec<_>) = stuck
+        .iter()
+        .filter(|saga| Some(&saga.target_service) == service.as_ref())
+        .partition(|saga| saga.stuck_reason == StuckReason::Restored.as_str());
+
+    let mut retried = Vec::new();
+    for saga in &wanted {
+        match client.send(retry(saga.id, reason.clone())).await {
+            Ok(_) => retried.push(saga.id),
+            Err(Error::Refused(problem)) if problem.code == code::SAGA_CONFLICT.to_string() => {
+                output::note(&format!(
+                    "left out {}: it has gone on, or its message is being delivered",
+                    saga.id
+                ));
+            }
+            Err(error) if retried.is_empty() => return Err(error.into()),
+            Err(error) => {
+                output::print_failure(&error.into());
+                break;
+            }
+        }
+    }
+
+    let rows: Vec<_> = retried.iter().map(|id| vec![id.to_string()]).collect();
+    output.rows(&["RETRIED"], &rows, &json!({ "retried": retried }))?;
+    output::note(&format!("retried {} of {}", retried.len(), pluralize(wanted.len(), "stuck saga")));
+    if !restored.is_empty() {
+        let count = pluralize(restored.len(), "saga");
+        output::note(&format!(
+            "left out {count} that a restore has stopped: check each, and retry it by its id"
+        ));
+    }
+    if retried.len() < wanted.len() { Err(Failure::Reported(Exit::Partial)) } else { Ok(()) }
 }
 
 fn require_completed(response: &Answer) -> Result<(), Failure> {

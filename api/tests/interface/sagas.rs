@@ -208,3 +208,20 @@ async fn a_repeated_or_stale_resolution_does_not_resolve_the_next_step() {
     assert_eq!(saga(&harness, id), stuck);
     assert_eq!(harness.fakes.store.records.lock()[&stuck.current.message].status, Status::DeadLetter);
 }
+
+#[tokio::test]
+async fn resolving_a_pivot_as_failed_changes_nothing_if_it_was_cancelled_unsent() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = start(&harness).await;
+    advance(&harness, id, Outcome::Delivered).await;
+    advance(&harness, id, Outcome::NotSent).await;
+    let compensating = saga(&harness, id);
+
+    assert_eq!(
+        harness.call(resolve(id, "failed", "ship")).await.expect(200).json()["status"],
+        "compensating"
+    );
+    harness.call(resolve(id, "done", "ship")).await.rejected(code::SAGA_CONFLICT);
+    harness.call(resolve(id, "failed", "pay")).await.rejected(code::SAGA_CONFLICT);
+    assert_eq!(saga(&harness, id), compensating);
+}

@@ -124,6 +124,7 @@ impl Machine {
             Command::Resume => {
                 if state.restore_hold.take().is_some() {
                     transactions::extend_deadlines(state, Timestamp::EPOCH);
+                    sagas::record_restored(state);
                 } else {
                     state.database.loss = None;
                 }

@@ -6,8 +6,48 @@ use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
 use super::transactions::check_note;
 use super::{Formats, Refusal, SagaCommand, State};
-use crate::id::SagaId;
+use crate::delivery::{SettleOutcome, Settlement};
+use crate::id::{MessageId, SagaId};
+use crate::port::Claimed;
 use crate::saga::{Definition, Refused, Saga};
+
+const WITHHELD_ERROR: &str =
+    "a restore, a recovery or a loss of writes has stopped its saga; it may have been delivered before";
+
+impl State {
+    /// Whether a saga has sent this message before a restore stopped it. The lost part may have undone the saga, so the message
+    /// must not be delivered. A state that lags never says so of a later message.
+    #[must_use]
+    pub fn withholds_saga_message(&self, id: SagaId, message: MessageId) -> bool {
+        let saga = self.sagas.open().get(&id);
+
+        // The store may be newer than the control state, and have messages that the saga does not know.
+        let is_current = saga.is_some_and(|saga| saga.current.message == message);
+        let is_older = self.restored_sagas.get(&id).is_some_and(|resumed_at| message.time() < *resumed_at);
+
+        (is_older && !is_current) || saga.is_some_and(|saga| saga.withholds(message))
+    }
+
+    /// The settlement that ends a claimed message in place of an attempt, if [its saga withholds
+    /// it](Self::withholds_saga_message).
+    #[must_use]
+    pub fn settlement_if_withheld(&self, claimed: &Claimed) -> Option<Settlement> {
+        let saga = claimed.message.saga()?.origin.id;
+        self.withholds_saga_message(saga, claimed.message.id).then(|| Settlement {
+            error: Some(WITHHELD_ERROR.into()),
+            ..Settlement::without_attempt(claimed.claim.clone(), SettleOutcome::Expired)
+        })
+    }
+}
+
+/// Notes that deliveries begin again after a restore or a recovery.
+pub(super) fn record_restored(state: &mut State) {
+    if state.formats >= Formats::V0_4 {
+        let sagas = state.sagas.open().values().chain(state.sagas.ended().values());
+        state.restored_sagas =
+            sagas.filter(|saga| saga.was_restored).map(|saga| (saga.id, state.clock)).collect();
+    }
+}
 
 pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedReply, Refusal> {
     check_formats(state, Formats::V0_3)?;
@@ -31,6 +71,7 @@ pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedRe
         }
         SagaCommand::MarkRestored => {
             state.sagas.mark_restored(now);
+            record_restored(state);
             Ok(CachedReply::Done)
         }
     }

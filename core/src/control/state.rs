@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DatabaseState, Formats, Member, RestoreHold, ServiceRecoveries};
 use crate::breaker::{Config, Record};
-use crate::id::{InstanceId, MessageId, NodeId, ScheduleName, ServiceName};
+use crate::id::{InstanceId, MessageId, NodeId, SagaId, ScheduleName, ServiceName};
 use crate::job::Jobs;
 use crate::registry::{Pause, Service};
 use crate::saga::Sagas;
@@ -37,6 +37,10 @@ pub struct State {
     /// The subscriptions of each topic that has any, by subscriber.
     #[serde(default)]
     pub subscriptions: OrdMap<ServiceName, OrdMap<ServiceName, Arc<Subscription>>>,
+    /// The unused names that were last those of topics, with the time of the deletion. What waits under them is publications.
+    /// Recorded from [`Formats::V0_4`] on.
+    #[serde(default)]
+    pub deleted_topics: OrdMap<ServiceName, Timestamp>,
     /// Breakers that have ever changed; the others are closed.
     pub breakers: OrdMap<ServiceName, Arc<Record>>,
     /// The settings of breakers without their own.
@@ -49,6 +53,10 @@ pub struct State {
     /// The sagas that are open, and those that ended recently.
     #[serde(default)]
     pub sagas: Sagas,
+    /// The sagas that the last restore or recovery has stopped, each with the time at which deliveries began again. Recorded from
+    /// [`Formats::V0_4`] on.
+    #[serde(default)]
+    pub restored_sagas: OrdMap<SagaId, Timestamp>,
     /// The schedules.
     #[serde(default)]
     pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,

@@ -30,9 +30,19 @@ impl Record {
             (Status::DeadLetter | Status::Discarded, AttemptOutcome::Rejected) => 422,
             _ => return None,
         };
-        let is_cut = last.error_class.as_deref() == Some(Attempt::REPLY_CUT);
-        let body = if is_cut { None } else { as_json(last.response.as_deref().unwrap_or_default()) };
-        Some(ReplyView { status: last.http_status.unwrap_or(consumer_status), body })
+        Some(ReplyView { status: last.http_status.unwrap_or(consumer_status), body: last.reply_body() })
+    }
+}
+
+impl Attempt {
+    /// Its response as JSON, for a message that keeps its reply; `None` if only a part of it was kept.
+    pub(crate) fn reply_body(&self) -> Option<Box<RawValue>> {
+        let response = self.response.as_deref().unwrap_or_default();
+        let is_cut = match self.outcome {
+            AttemptOutcome::Failed => response.len() >= Self::MAX_RESPONSE_BYTES,
+            _ => self.error_class.as_deref() == Some(Self::REPLY_CUT),
+        };
+        if is_cut { None } else { as_json(response) }
     }
 }
 

@@ -1,58 +1,15 @@
 //! What the leader does next about the current message of a saga. It goes by the stored state of that message, and each
 //! instruction may be repeated.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Outcome, Report, Saga};
-use crate::delivery::{AttemptOutcome, DeadReason};
-use crate::message::{Record, Status};
+use super::{Observation, Outcome, Report, Saga};
+use crate::control::Formats;
+use crate::message::Status;
 use crate::time::Timestamp;
 
-/// The longest reply that a saga keeps, in bytes.
-const MAX_REPLY_BYTES: usize = 4 << 10;
-
-/// What the store says about a message.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Observation {
-    /// Its state.
-    pub status: Status,
-    /// What it means for the saga if the message is no longer open.
-    pub report: Report,
-}
-
-impl Observation {
-    /// Reads a message with its attempts. `has_unanswered_attempt` is that of its [`Summary`](crate::message::Summary), which
-    /// must not be older than the record.
-    #[must_use]
-    pub fn new(record: &Record, has_unanswered_attempt: bool) -> Self {
-        let is_unsent = |outcome| matches!(outcome, AttemptOutcome::NotSent | AttemptOutcome::HubFault);
-        let outcome = if record.status == Status::Delivered {
-            Outcome::Delivered
-        } else if record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str()) {
-            Outcome::Rejected
-        } else if !has_unanswered_attempt && record.attempts.iter().all(|attempt| is_unsent(attempt.outcome))
-        {
-            Outcome::NotSent
-        } else {
-            Outcome::Failed
-        };
-        let body = record.reply().and_then(|reply| reply.body);
-        let reply = body
-            .as_deref()
-            .map(|body| body.get())
-            .filter(|text| text.len() <= MAX_REPLY_BYTES && *text != r#""""#);
-        let error = match (record.status, &record.error_message) {
-            (Status::Delivered, _) => None,
-            (Status::DeadLetter | Status::Discarded, error) => {
-                error.clone().or_else(|| record.dead_reason.clone())
-            }
-            (status, Some(error)) => Some(format!("{status}; before that: {error}").into()),
-            (status, None) => Some(status.as_str().into()),
-        };
-        Self { status: record.status, report: Report { outcome, reply: reply.map(Arc::from), error } }
-    }
-}
+/// How long after its decision a deposed leader may still store a message, or report its end. Its calls have a deadline of a few seconds.
+const MAX_WRITE_DELAY: Duration = Duration::from_secs(60);
 
 /// What to do about the current message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -84,16 +41,32 @@ impl Saga {
         message: Option<Observation>,
         now: Timestamp,
         retention: Duration,
+        formats: Formats,
     ) -> Instruction {
         if !self.is_moved_by(Outcome::Delivered) {
             return Instruction::Stop;
         }
-        let Some(Observation { status, mut report }) = message else {
+        let Some(Observation { status, mut report, is_final_rejection }) = message else {
             return if self.is_active() { Instruction::Send } else { Instruction::Stop };
         };
-        if report.outcome == Outcome::NotSent && !self.is_only_copy(now, retention) {
+
+        let is_only_message = self.is_only_message(now, retention);
+        let is_certain = match report.outcome {
+            // A pivot that is a dead letter can still be replayed.
+            Outcome::NotSent if self.is_at_pivot() => {
+                is_only_message && status == Status::Cancelled && formats >= Formats::V0_4
+            }
+            Outcome::NotSent => is_only_message && self.is_before_pivot(),
+            // Elsewhere, a rejection and a failure lead to the same move.
+            Outcome::Rejected if self.is_at_pivot() || self.was_restored => {
+                is_only_message || is_final_rejection
+            }
+            _ => true,
+        };
+        if !is_certain {
             report.outcome = Outcome::Failed;
         }
+
         let rolls_back =
             self.is_before_pivot() || (self.is_at_pivot() && report.outcome == Outcome::Rejected);
         match status {
@@ -113,11 +86,15 @@ impl Saga {
         self.cause.is_some() && self.is_before_pivot()
     }
 
-    /// Whether the stored message is the only one with its id that can ever arrive. After the retention, a new leader may have
+    /// Whether the stored message is the only one for its step that can ever arrive. After the retention, a new leader may have
     /// stored it a second time. And a deposed leader may do so later, which is harmless only once the message has expired.
     /// The byte limit on history changes nothing here: it leaves a tombstone until the retention is over.
-    fn is_only_copy(&self, now: Timestamp, retention: Duration) -> bool {
-        let kept_until = self.current.message.time().plus(retention);
-        self.expires_at().is_some_and(|end| end.max(now) < kept_until)
+    fn is_only_message(&self, now: Timestamp, retention: Duration) -> bool {
+        if self.was_restored || self.history.iter().any(|earlier| earlier.step == self.current.step) {
+            return false;
+        }
+
+        let needed_until = self.expires_at().map_or_else(|| now.plus(MAX_WRITE_DELAY), |end| end.max(now));
+        needed_until < self.current.message.time().plus(retention)
     }
 }

@@ -6,6 +6,7 @@
 
 mod definition;
 mod instruction;
+mod observation;
 mod record;
 mod table;
 #[cfg(test)]
@@ -13,7 +14,8 @@ pub(crate) mod tests;
 mod transition;
 
 pub use definition::{Definition, MAX_DEFINITION_BYTES, MAX_STEPS, MAX_TIMEOUT_S, Step};
-pub use instruction::{Instruction, Observation};
+pub use instruction::Instruction;
+pub use observation::{Observation, TARGET_IS_TOPIC_ERROR};
 pub use record::{Cause, Move, Outcome, Progress, Report, Resolution, Saga, Status, StuckReason};
 pub use table::{MAX_OPEN, RETENTION, Sagas};
 pub use transition::Refused;

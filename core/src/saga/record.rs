@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Definition, Step};
-use crate::id::{MessageId, SagaId};
+use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{Extras, NewMessage, SagaExtras};
 use crate::origin::{SagaOrigin, SagaPhase};
 use crate::time::Timestamp;
@@ -288,6 +288,33 @@ impl Saga {
     /// All moves, oldest first.
     pub fn moves(&self) -> impl DoubleEndedIterator<Item = &Move> {
         self.history.iter().chain([&self.current])
+    }
+
+    /// Whether it may still send an action or a compensation to this service.
+    #[must_use]
+    pub fn needs(&self, service: &ServiceName) -> bool {
+        let current = self.current.step;
+        let may_send = |index: usize, step: &Step| match self.current.phase {
+            // An operator may start it again, or have all its steps compensated.
+            _ if self.was_restored && current < self.definition.pivot() => true,
+            SagaPhase::Compensation => index <= current && step.compensation.is_some(),
+            SagaPhase::Action => {
+                index >= current || (current <= self.definition.pivot() && step.compensation.is_some())
+            }
+        };
+
+        let mut steps = self.definition.steps.iter().enumerate();
+        self.ended_at().is_none()
+            && steps.any(|(index, step)| step.action.target == *service && may_send(index, step))
+    }
+
+    /// Whether this message must not be delivered, because a restore has stopped the saga at it, or the saga has gone on since.
+    #[must_use]
+    pub fn withholds(&self, message: MessageId) -> bool {
+        if message == self.current.message {
+            return self.stuck_reason() == Some(StuckReason::Restored);
+        }
+        self.was_restored && self.history.iter().any(|earlier| earlier.message == message)
     }
 
     /// Its size, for the limits on memory. Replies of the state machine depend on it, so it must not change.

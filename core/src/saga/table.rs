@@ -8,7 +8,7 @@ use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::Saga;
-use crate::id::SagaId;
+use crate::id::{SagaId, ServiceName};
 use crate::time::Timestamp;
 
 /// Most open sagas.
@@ -77,6 +77,11 @@ impl Sagas {
     #[must_use]
     pub const fn ended(&self) -> &OrdMap<SagaId, Arc<Saga>> {
         &self.ended.by_id
+    }
+
+    /// Those that [need](Saga::needs) a service, oldest first.
+    pub fn needing<'a>(&'a self, service: &'a ServiceName) -> impl Iterator<Item = &'a Arc<Saga>> {
+        self.open().values().filter(move |saga| saga.needs(service))
     }
 
     /// Those that have started or changed since an earlier state. Cheap if they are few.

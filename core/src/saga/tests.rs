@@ -7,12 +7,17 @@ use uuid::Uuid;
 
 use super::Outcome::{Delivered, Failed, NotSent, Rejected};
 use super::*;
-use crate::id::SagaId;
-use crate::message::{self, Template};
+use crate::control::Formats;
+use crate::delivery::{self, AttemptResult, RetryPolicy, TargetResponse, TransportError};
+use crate::id::{NodeId, SagaId};
+use crate::message::Status::{Cancelled, DeadLetter, Discarded};
+use crate::message::{self, Attempt, Record, Template};
 use crate::time::Timestamp;
 
 const START: Timestamp = Timestamp::EARLIEST_NOW;
 const DAY: Duration = Duration::from_secs(86_400);
+const TIMEOUT: TargetResponse = TargetResponse::Failed(TransportError::Timeout);
+const NO_CONNECTION: TargetResponse = TargetResponse::Failed(TransportError::Connect);
 
 /// One step for each letter: `c` has a compensation, `p` is the pivot, `-` is neither, and `!` is both.
 pub(crate) fn definition(shape: &str) -> Definition {
@@ -53,6 +58,165 @@ fn resolution(is_done: bool) -> Resolution {
     Resolution { is_done, by: "ops".into(), note: "checked".into() }
 }
 
+const fn http(status: u16) -> TargetResponse {
+    TargetResponse::Http { status, retry_after: None }
+}
+
+/// A message that has used up its retries with these responses. Each has the body `no`.
+fn record(status: message::Status, policy: &RetryPolicy, responses: &[TargetResponse]) -> Record {
+    let mut dead_reason = None;
+    let mut attempts = Vec::new();
+    for (number, response) in (1..).zip(responses) {
+        let result = AttemptResult::from_response(response, policy, 0, 0, START, |_| 0);
+        if let delivery::Outcome::DeadLetter(reason) = result.outcome {
+            dead_reason = Some(reason.as_str().into());
+        }
+        attempts.push(Attempt {
+            number,
+            node: NodeId(1),
+            instance: None,
+            started_at: START,
+            duration_ms: 1,
+            outcome: result.attempt,
+            http_status: if let TargetResponse::Http { status, .. } = response {
+                Some(*status)
+            } else {
+                None
+            },
+            error_class: None,
+            response: Some("no".into()),
+        });
+    }
+
+    Record {
+        message: after("p", &[]).message(START, DAY).unwrap().to_message(),
+        status,
+        retry_count: 0,
+        processed_at: Some(START),
+        error_message: None,
+        dead_reason: dead_reason.filter(|_| status != Cancelled),
+        deliver_at: None,
+        retry_at: None,
+        holder: None,
+        attempts,
+    }
+}
+
+fn observe(status: message::Status, policy: &RetryPolicy, responses: &[TargetResponse]) -> Observation {
+    Observation::new(&record(status, policy, responses), false)
+}
+
+/// Where the saga is once its leader has reported this end of its message.
+fn position_after(saga: &Saga, end: Observation, formats: Formats) -> String {
+    let Instruction::Report(report) = saga.instruction(Some(end), START, DAY, formats) else {
+        panic!("nothing is reported");
+    };
+
+    let mut saga = saga.clone();
+    assert!(saga.advance(saga.current.message, report, START));
+    position(&saga)
+}
+
+#[test]
+fn a_pivot_is_rejected_only_if_its_participant_says_so_or_no_attempt_can_have_done_it() {
+    let plain = RetryPolicy::default;
+    let never_on = |status| RetryPolicy { never_on: vec![status], ..plain() };
+    let retry_on = |status| RetryPolicy { retry_on: vec![status], ..plain() };
+
+    for (policy, responses, expected) in [
+        (plain(), vec![TIMEOUT, http(500), http(422)], "compensating 0"),
+        (plain(), vec![NO_CONNECTION, http(429), http(400)], "compensating 0"),
+        (never_on(402), vec![http(402)], "compensating 0"),
+        (retry_on(422), vec![http(422), http(422), NO_CONNECTION], "compensating 0"),
+        (never_on(504), vec![http(504)], "pivot_unknown 1"),
+        (never_on(408), vec![http(408)], "pivot_unknown 1"),
+        (never_on(303), vec![http(303)], "pivot_unknown 1"),
+        (never_on(409), vec![TIMEOUT, http(409)], "pivot_unknown 1"),
+        (plain(), vec![TIMEOUT, http(400)], "pivot_unknown 1"),
+        (plain(), vec![http(502), http(413)], "pivot_unknown 1"),
+        (plain(), vec![http(404)], "pivot_unknown 1"),
+        (retry_on(422), vec![TIMEOUT, http(422)], "pivot_unknown 1"),
+    ] {
+        let end = observe(Discarded, &policy, &responses);
+        assert_eq!(
+            position_after(&after("cp", &[Delivered]), end, Formats::NEWEST),
+            expected,
+            "{responses:?}"
+        );
+    }
+}
+
+#[test]
+fn an_attempt_whose_node_died_leaves_a_later_400_uncertain() {
+    let record = record(Discarded, &RetryPolicy::default(), &[http(400)]);
+    assert_eq!(Observation::new(&record, true).report.outcome, Failed);
+}
+
+#[test]
+fn a_422_that_was_retried_keeps_its_reply_unless_that_was_cut() {
+    let policy = RetryPolicy { retry_on: vec![422], ..RetryPolicy::default() };
+    let mut record = record(Discarded, &policy, &[http(422)]);
+    assert_eq!(Observation::new(&record, false).report.reply.as_deref(), Some(r#""no""#));
+
+    record.attempts[0].response = Some("1".repeat(Attempt::MAX_RESPONSE_BYTES).into());
+    assert_eq!(Observation::new(&record, false).report.reply, None);
+}
+
+#[test]
+fn a_pivot_that_is_cancelled_before_it_was_sent_makes_the_saga_compensate() {
+    for (status, response, formats, expected) in [
+        (Cancelled, NO_CONNECTION, Formats::V0_4, "compensating 0"),
+        (Cancelled, NO_CONNECTION, Formats::V0_3, "pivot_unknown 1"),
+        (Cancelled, TIMEOUT, Formats::V0_4, "pivot_unknown 1"),
+        (DeadLetter, NO_CONNECTION, Formats::V0_4, "pivot_unknown 1"),
+    ] {
+        let end = observe(status, &RetryPolicy::default(), &[response]);
+        assert_eq!(
+            position_after(&after("cp", &[Delivered]), end, formats),
+            expected,
+            "{status}, {formats:?}"
+        );
+    }
+}
+
+#[test]
+fn after_a_retry_or_a_restore_only_a_422_proves_that_the_pivot_has_not_happened() {
+    let mut restored = after("cp", &[]);
+    restored.mark_restored(START);
+
+    for (mut saga, stuck) in
+        [(after("cp", &[Delivered, Failed]), "pivot_unknown 1"), (restored, "restored 0")]
+    {
+        saga.retry(saga.current.message, START).unwrap();
+        for (status, response, expected) in [
+            (Cancelled, NO_CONNECTION, stuck),
+            (Discarded, http(400), stuck),
+            (Discarded, http(422), "compensating 0"),
+        ] {
+            let end = observe(status, &RetryPolicy::default(), &[response]);
+            assert_eq!(position_after(&saga, end, Formats::NEWEST), expected);
+        }
+    }
+}
+
+#[test]
+fn a_saga_needs_the_services_of_later_actions_and_of_compensations_that_can_still_come() {
+    let needed = |mut saga: Saga| {
+        for step in &mut Arc::make_mut(&mut saga.definition).steps {
+            step.action.target = step.name.as_str().parse().unwrap();
+        }
+        (0..5).filter(|index| saga.needs(&format!("s{index}").parse().unwrap())).collect::<Vec<_>>()
+    };
+    let mut restored = after("c-cp-", &[Delivered; 2]);
+    restored.mark_restored(START);
+
+    assert_eq!(needed(after("c-cp-", &[Delivered; 3])), [0, 2, 3, 4]);
+    assert_eq!(needed(after("c-cp-", &[Delivered; 4])), [4]);
+    assert_eq!(needed(after("c-cp-", &[Delivered, Rejected])), [0]);
+    assert_eq!(needed(restored), [0, 1, 2, 3, 4]);
+    assert!(needed(after("c-cp-", &[Delivered; 5])).is_empty());
+}
+
 #[test]
 fn each_end_of_a_message_leads_to_its_next_move() {
     for (shape, outcomes, expected) in [
@@ -64,6 +228,7 @@ fn each_end_of_a_message_leads_to_its_next_move() {
         ("cp", &[NotSent], "compensated"),
         ("p-", &[Rejected], "compensated"),
         ("cp", &[Delivered, Rejected, Delivered], "compensated"),
+        ("cp", &[Delivered, NotSent], "compensating 0"),
         ("cp", &[Delivered, Failed], "pivot_unknown 1"),
         ("cp", &[Delivered, Failed, Rejected], "compensating 0"),
         ("p-", &[Delivered, Rejected], "action_failed 1"),
@@ -154,11 +319,15 @@ fn a_restored_saga_repeats_all_actions_or_compensates_all_steps() {
 #[test]
 fn a_message_counts_as_not_sent_only_while_the_store_would_still_have_an_earlier_copy() {
     let saga = after("c", &[]);
-    let cancelled = Some(Observation { status: message::Status::Cancelled, report: NotSent.into() });
+    let cancelled = Some(observe(Cancelled, &RetryPolicy::default(), &[]));
     for (now, retention, outcome) in
         [(START, DAY, NotSent), (START.plus(DAY), DAY, Failed), (START, Duration::from_secs(1), Failed)]
     {
-        assert_eq!(saga.instruction(cancelled.clone(), now, retention), Instruction::Report(outcome.into()));
+        let report = Report { error: Some("cancelled".into()), ..outcome.into() };
+        assert_eq!(
+            saga.instruction(cancelled.clone(), now, retention, Formats::NEWEST),
+            Instruction::Report(report)
+        );
     }
 }
 

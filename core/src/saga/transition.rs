@@ -98,6 +98,8 @@ impl Saga {
             }
             _ if self.is_before_pivot() => self.on_failure_before_pivot(outcome),
             Outcome::Rejected if self.is_at_pivot() => self.roll_back(Cause::Rejected, self.current.step),
+            // No leader reports this before the cluster writes `Formats::V0_4`.
+            Outcome::NotSent if self.is_at_pivot() => self.roll_back(Cause::Failed, self.current.step),
             _ if self.is_at_pivot() => self.set_stuck(StuckReason::PivotUnknown),
             _ => self.set_stuck(StuckReason::ActionFailed),
         }

@@ -1,5 +1,5 @@
-//! Keeps a database that went back in time from handing out the messages of sagas that have gone on since. Every claim of a stored
-//! message passes through here, for push and pull, with and without a broker.
+//! Keeps a database that went back in time from handing out the messages of sagas that have gone on since, or are stuck. Every
+//! claim of a stored message passes through here, for push and pull, with and without a broker.
 //!
 //! The messages of transactions need no fence: going back in time can only make them held again.
 
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::State;
 use hub_core::delivery::{SettleOutcome, Settlement};
-use hub_core::id::SagaId;
+use hub_core::id::{MessageId, SagaId};
 use hub_core::port::{Claimed, ControlReader, MarkerStatus, StoreError};
 
 use super::inner::Inner;
@@ -18,7 +18,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 const UNVERIFIED: &str = "it waits until the cluster has confirmed that the database has lost no writes";
-const STALE: &str = "its saga had gone on before the database lost writes; it may have been delivered then";
+const STALE: &str =
+    "its saga has gone on or is stuck since the database lost writes; it may have been delivered before";
 
 /// Returns the claims that may be delivered. The others wait, or are cancelled.
 pub(super) async fn filter(inner: &Inner, claimed: Vec<Claimed>, deadline: Instant) -> Vec<Claimed> {
@@ -29,7 +30,7 @@ pub(super) async fn filter(inner: &Inner, claimed: Vec<Claimed>, deadline: Insta
     let (fenced, allowed): (Vec<_>, Vec<_>) =
         claimed.into_iter().partition(|one| match (saga_of(one), &state) {
             (None, _) => false,
-            (Some(saga), Some(state)) => state.is_stale_saga_message(saga, one.message.id),
+            (Some(saga), Some(state)) => is_stale(state, saga, one.message.id),
             (Some(_), None) => true,
         });
     if fenced.is_empty() {
@@ -51,6 +52,13 @@ pub(super) async fn filter(inner: &Inner, claimed: Vec<Claimed>, deadline: Insta
 
 fn saga_of(claimed: &Claimed) -> Option<SagaId> {
     Some(claimed.message.extras.as_ref()?.saga.as_ref()?.origin.id)
+}
+
+/// The workers withhold the messages of stuck sagas, too, but their state may not show the loss yet.
+fn is_stale(state: &State, saga: SagaId, message: MessageId) -> bool {
+    let has_lost_writes = state.database.rewound_at.is_some();
+    state.is_stale_saga_message(saga, message)
+        || (has_lost_writes && state.withholds_saga_message(saga, message))
 }
 
 /// The current control state, if the database has its marker.

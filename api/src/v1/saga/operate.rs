@@ -12,7 +12,7 @@ use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome};
-use hub_core::saga::{Refused, Resolution, Saga, StuckReason};
+use hub_core::saga::{Outcome, Refused, Resolution, Saga, Step, StuckReason};
 
 use super::input::SagaResolveInput;
 use super::lookup::{FoundSaga, owns};
@@ -130,8 +130,16 @@ pub(super) async fn resolve(
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let SagaResolveInput { is_done, note, step } = SagaResolveInput::parse(&body.bytes)?;
     change.reason = Some(Arc::clone(&note));
-    let saga = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?.saga;
+    let found = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?;
+    let saga = Arc::clone(&found.saga);
     let work = async {
+        // Whoever cancels a pivot and then resolves it cannot know whether the saga needs that.
+        if !is_done
+            && unsent_pivot(&saga).is_some_and(|pivot| step.as_ref().is_none_or(|name| *name == pivot.name))
+        {
+            return found.respond(&hub, &change.caller, StatusCode::OK);
+        }
+
         let is_meant = step.is_none_or(|name| saga.step().is_some_and(|current| current.name == name));
         let stuck = stuck_message(&saga).filter(|_| is_meant);
         // A command that will be refused leaves the dead letter alone.
@@ -150,6 +158,13 @@ pub(super) async fn resolve(
         propose(&hub, &change, &saga, SagaCommand::Resolve { id: saga.id, message, resolution }).await
     };
     change.audited(&hub, "saga.resolve", saga.id, work).await
+}
+
+/// The pivot, if the saga compensates because that was cancelled before it was sent.
+fn unsent_pivot(saga: &Saga) -> Option<&Step> {
+    let pivot = saga.definition.pivot();
+    let report = saga.moves().rfind(|one| one.step == pivot)?.report.as_ref()?;
+    saga.definition.steps.get(pivot).filter(|_| report.outcome == Outcome::NotSent)
 }
 
 fn stuck_message(saga: &Saga) -> Option<MessageId> {

@@ -5,7 +5,7 @@ use uuid::Uuid;
 use super::*;
 use crate::control::test_log::{apply_checked, restore, upgraded};
 use crate::control::{Command, Machine, Reply};
-use crate::message::Fingerprint;
+use crate::message::{Fingerprint, derived_id};
 use crate::saga::tests::definition;
 use crate::saga::{MAX_OPEN, Outcome, RETENTION, Sagas, Status, StuckReason};
 
@@ -74,5 +74,34 @@ fn a_restore_or_a_recovery_makes_the_open_sagas_stuck() {
     for sagas in [&restored.state.sagas, &machine.state.sagas] {
         assert_eq!(sagas.get(id(1)).unwrap().stuck_reason(), Some(StuckReason::Restored));
         assert_eq!(sagas.get(id(2)).unwrap().status(), Status::Completed);
+    }
+}
+
+#[test]
+fn a_restore_withholds_what_a_saga_has_sent_before_it_but_not_its_retry() {
+    let mut machine = upgraded();
+    start_with_key(&mut machine, 1, "open", 0);
+    let current = |machine: &Machine| machine.state.sagas.get(id(1)).unwrap().current.message;
+    let in_backup = current(&machine);
+    let after_backup = derived_id(machine.state.clock.plus(RETENTION), &[]);
+    let withheld =
+        |state: &State| [in_backup, after_backup].map(|message| state.withholds_saga_message(id(1), message));
+    assert_eq!(withheld(&machine.state), [false, false]);
+    machine.state.clock = machine.state.clock.plus(2 * RETENTION);
+
+    for (mut machine, resume) in
+        [(restore(machine.clone()), Command::Resume), (machine, Command::Saga(SagaCommand::MarkRestored))]
+    {
+        apply_checked(&mut machine, resume);
+        let lagging = machine.state.clone();
+        assert_eq!(withheld(&lagging), [true, true]);
+
+        apply_checked(&mut machine, Command::Saga(SagaCommand::Retry { id: id(1), message: in_backup }));
+        for state in [&lagging, &machine.state] {
+            assert!(!state.withholds_saga_message(id(1), current(&machine)));
+        }
+
+        complete(&mut machine, id(1));
+        assert_eq!(withheld(&machine.state), [true, true]);
     }
 }

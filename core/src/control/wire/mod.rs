@@ -91,3 +91,5 @@ pub(super) const KIND_SNAPSHOT_SCHEDULE: Kind = 94;
 pub(super) const KIND_SNAPSHOT_FIRING: Kind = 95;
 pub(super) const KIND_SNAPSHOT_HISTORY_LIMIT: Kind = 96;
 pub(super) const KIND_SNAPSHOT_DATABASE: Kind = 97;
+pub(super) const KIND_SNAPSHOT_RESTORED_SAGAS: Kind = 98;
+pub(super) const KIND_SNAPSHOT_DELETED_TOPICS: Kind = 99;

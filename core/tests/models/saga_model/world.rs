@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_core::control::Formats;
+use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::message::{Status, Template};
 use hub_core::origin::SagaPhase;
 use hub_core::saga::{Definition, Instruction, Observation, Outcome, Resolution, Saga, Step};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
+
+use super::attempts::{Attempts, Response};
 
 /// The clock moves by this much: first past the timeout, then past the retention.
 const TICK: Duration = Duration::from_secs(60);
@@ -22,6 +26,9 @@ pub(super) enum Bug {
     IgnoresRetention,
     NoBarrier,
     IgnoresRestore,
+    DeliversAfterRestore,
+    TrustsRetryRules,
+    TrustsFanOut,
 }
 
 /// What a participant has stored about its step.
@@ -39,12 +46,12 @@ pub(super) struct Call {
     is_action: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Message {
     call: Call,
     expires_at: Option<Timestamp>,
     status: Status,
-    outcome: Outcome,
+    attempts: Attempts,
 }
 
 type Store = BTreeMap<MessageId, Message>;
@@ -62,7 +69,8 @@ pub(super) enum Event {
     Read,
     Act,
     DeposedActs,
-    /// The leader dies or is deposed. What it was about to do may still happen, at any time.
+    /// The leader dies or is deposed. What it was about to do may still happen, at any time. For the pivot, which has no expiry,
+    /// the hub relies on the deadlines of its calls: they take effect before the next tick, or never.
     Crash,
     Tick,
     Abort,
@@ -83,6 +91,11 @@ pub(super) enum MessageEvent {
     Refuse,
     Expire,
     NoAnswer,
+    /// A response that does not come from the participant's table.
+    Respond(Response),
+    /// An operator or a bulk job cancels it.
+    Cancel,
+    /// Its retries are used up, or its participant is no longer registered.
     GiveUp,
     Replay,
     Delete,
@@ -96,7 +109,7 @@ impl Event {
 
     /// Faults are counted, which keeps the model finite.
     const fn is_fault(self) -> bool {
-        use MessageEvent::{Delete, GiveUp, NoAnswer, Replay};
+        use MessageEvent::{Cancel, Delete, GiveUp, NoAnswer, Replay, Respond};
         matches!(
             self,
             Self::Crash
@@ -104,7 +117,7 @@ impl Event {
                 | Self::Abort
                 | Self::Retry
                 | Self::Backup
-                | Self::Message(_, NoAnswer | GiveUp | Replay | Delete)
+                | Self::Message(_, NoAnswer | Respond(_) | Cancel | GiveUp | Replay | Delete)
         )
     }
 }
@@ -175,9 +188,22 @@ impl World {
         }
         events.extend(self.late_calls.iter().copied().map(Event::Arrive));
         for (id, message) in &self.store {
+            // For other messages, each further fault leads to the same move as `GiveUp`.
+            let is_decisive = message.call.is_action
+                && (message.call.step == self.saga.definition.pivot() || self.saga.was_restored);
             let possible: &[_] = match message.status {
                 Status::Pending if message.expires_at.is_some_and(|end| end <= self.now) => &[Expire],
+                Status::Pending if is_decisive => &[Claim, Cancel, GiveUp],
                 Status::Pending => &[Claim, GiveUp],
+                Status::Delivering if is_decisive => &[
+                    Accept,
+                    Refuse,
+                    NoAnswer,
+                    Respond(Response::RetriedRejection),
+                    Respond(Response::BadRequest),
+                    Respond(Response::GatewayTimeout),
+                    Respond(Response::FanOut),
+                ],
                 Status::Delivering => &[Accept, Refuse, NoAnswer],
                 Status::DeadLetter => &[Replay, Delete],
                 _ => &[Delete],
@@ -205,7 +231,13 @@ impl World {
                 self.deposed = self.leader.take();
                 self.leader = self.saga.is_active().then(|| self.intent(Instruction::Send));
             }
-            Event::Tick => self.now = self.now.plus(TICK),
+            Event::Tick => {
+                self.now = self.now.plus(TICK);
+                let pivot = self.saga.definition.pivot();
+                for intent in [&mut self.leader, &mut self.deposed] {
+                    intent.take_if(|intent| intent.message.call.step == pivot);
+                }
+            }
             // After a restore, the operator first checks that the pivot has not happened.
             Event::Abort
                 if self.saga.was_restored
@@ -214,6 +246,15 @@ impl World {
                 return None;
             }
             Event::Abort => self.saga.abort(self.now).ok()?,
+            // And before a restored pivot that its participant has never seen is retried, that no earlier step is undone.
+            Event::Retry
+                if self.saga.was_restored
+                    && self.saga.is_at_pivot()
+                    && self.rows[self.saga.current.step] == Row::Missing
+                    && self.rows.contains(&Row::Compensated) =>
+            {
+                return None;
+            }
             Event::Retry => {
                 self.withdraw()?;
                 self.saga.retry(self.saga.current.message, self.now).ok()?;
@@ -224,6 +265,10 @@ impl World {
                 (self.saga, self.store) = Arc::unwrap_or_clone(self.backup.take()?);
                 (self.leader, self.deposed) = (None, None);
                 self.late_calls.clear();
+                for message in self.store.values_mut().filter(|message| message.status == Status::Delivering)
+                {
+                    (message.status, message.attempts.has_unanswered) = (Status::Pending, true);
+                }
                 if self.bug != Bug::IgnoresRestore {
                     self.saga.mark_restored(self.now);
                 }
@@ -239,19 +284,41 @@ impl World {
 
     fn read(&self) -> Option<Instruction> {
         let message = self.store.get(&self.saga.current.message);
-        let observation =
-            message.map(|message| Observation { status: message.status, report: message.outcome.into() });
+        let observation = message.map(|message| self.observe(message));
         let retention = if self.bug == Bug::IgnoresRetention { Duration::MAX } else { self.retention };
-        match self.saga.instruction(observation, self.now, retention) {
+        match self.saga.instruction(observation.clone(), self.now, retention, Formats::NEWEST) {
             Instruction::AwaitEnd
             | Instruction::AwaitRelease
             | Instruction::AwaitReplay
             | Instruction::Stop => None,
             Instruction::Discard if self.bug == Bug::KeepsDeadLetter => {
-                Some(Instruction::Report(message?.outcome.into()))
+                Some(Instruction::Report(observation?.report))
             }
             instruction => Some(instruction),
         }
+    }
+
+    fn observe(&self, Message { status, attempts, .. }: &Message) -> Observation {
+        let believed = |outcome: Outcome| Observation {
+            status: *status,
+            report: outcome.into(),
+            is_final_rejection: true,
+        };
+        match self.bug {
+            Bug::TrustsRetryRules if attempts.dead_reason == Some(DeadReason::Rejected) => {
+                believed(Outcome::Rejected)
+            }
+            Bug::TrustsFanOut if *status == Status::Delivered => believed(Outcome::Delivered),
+            _ => attempts.observe(*status),
+        }
+    }
+
+    /// Whether the saga has compensated by itself, after its pivot had ended with this last response.
+    pub(super) fn has_undone_pivot_after(&self, response: Option<Response>) -> bool {
+        let pivot = self.saga.moves().rfind(|one| one.step == self.saga.definition.pivot());
+        let message =
+            pivot.filter(|one| one.resolution.is_none()).and_then(|one| self.store.get(&one.message));
+        self.saga.cause.is_some() && message.is_some_and(|message| message.attempts.last == response)
     }
 
     fn intent(&self, instruction: Instruction) -> Intent {
@@ -261,7 +328,7 @@ impl World {
             call,
             expires_at: self.saga.expires_at(),
             status: Status::Pending,
-            outcome: Outcome::NotSent,
+            attempts: Attempts::default(),
         };
         Intent { id: current.message, message, instruction }
     }
@@ -308,25 +375,32 @@ impl World {
 
     fn change_message(&mut self, id: MessageId, event: MessageEvent) -> Option<()> {
         let mut message = self.store.remove(&id)?;
-        (message.status, message.outcome) = match event {
-            MessageEvent::Claim => (Status::Delivering, Outcome::Failed),
+        let attempts = &mut message.attempts;
+        message.status = match event {
+            MessageEvent::Claim if self.saga.withholds(id) && self.bug != Bug::DeliversAfterRestore => {
+                Status::Expired
+            }
+            MessageEvent::Claim => Status::Delivering,
             MessageEvent::Accept | MessageEvent::Refuse => {
-                if self.participate(message.call, event == MessageEvent::Accept) {
-                    (Status::Delivered, Outcome::Delivered)
-                } else {
-                    (Status::DeadLetter, Outcome::Rejected)
-                }
+                let is_done = self.participate(message.call, event == MessageEvent::Accept);
+                attempts.record(if is_done { Response::Done } else { Response::Rejection })
             }
             MessageEvent::NoAnswer => {
                 self.late_calls.insert(message.call);
-                (Status::Pending, Outcome::Failed)
+                attempts.has_unanswered = true;
+                Status::Pending
             }
-            MessageEvent::Expire => (Status::Expired, message.outcome),
-            MessageEvent::GiveUp => (Status::DeadLetter, message.outcome),
-            MessageEvent::Replay if message.outcome == Outcome::Rejected => {
-                (Status::Pending, Outcome::Failed)
+            MessageEvent::Respond(response) => {
+                self.late_calls.extend((response == Response::GatewayTimeout).then_some(message.call));
+                attempts.record(response)
             }
-            MessageEvent::Replay => (Status::Pending, message.outcome),
+            MessageEvent::Expire => Status::Expired,
+            MessageEvent::Cancel => Status::Cancelled,
+            MessageEvent::GiveUp => Status::DeadLetter,
+            MessageEvent::Replay => {
+                attempts.dead_reason = None;
+                Status::Pending
+            }
             MessageEvent::Delete => return (id.time().plus(self.retention) <= self.now).then_some(()),
         };
         self.store.insert(id, message);

@@ -87,3 +87,13 @@ fn archived_sagas_are_read_and_found_by_their_keys() {
     let key_row = [rows[1].id.as_bytes(), rows[1].record.as_slice()].concat();
     assert_eq!(golden("archived_saga_key", || key_row.clone()), key_row);
 }
+
+#[test]
+fn snapshots_with_restored_sagas_are_read() {
+    let upgrade = Command::FinishUpgrade(hub_core::control::Formats::V0_4);
+    let commands = commands().into_iter().map(|(_, command)| command);
+
+    let machine = check_snapshot("snapshot_restored_sagas", [upgrade].into_iter().chain(commands));
+
+    assert_eq!(machine.state().restored_sagas[&saga().id], at(7));
+}

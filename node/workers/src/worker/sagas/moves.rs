@@ -125,7 +125,8 @@ impl MoveRunner {
 
     async fn instruction_from_store(&self, saga: &Saga) -> Result<Instruction, StoreError> {
         let message = self.limited(|deadline| self.observe(saga.current.message, deadline)).await?;
-        Ok(saga.instruction(message, self.ports.clock.now(), *self.retention.get()))
+        let formats = self.ports.registry.borrow().formats;
+        Ok(saga.instruction(message, self.ports.clock.now(), *self.retention.get(), formats))
     }
 
     async fn observe(&self, id: MessageId, deadline: Instant) -> Result<Option<Observation>, StoreError> {
