@@ -31,6 +31,7 @@ mod health;
 mod manifest;
 mod messages;
 mod migrate;
+mod name_use;
 mod output;
 mod overview;
 mod pages;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::args::ClientArgs;
 use super::messages::PageArgs;
-use super::{Failure, Output, arg_parsers, completers, output};
+use super::{Failure, Output, arg_parsers, completers, name_use, output};
 
 const BASE: &str = "/api/v1/topics";
 const SUBSCRIPTION_TITLES: [&str; 3] = ["SUBSCRIBER", "TYPES", "METADATA"];
@@ -28,7 +28,13 @@ pub(super) struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create a topic. A repeat changes nothing.
-    Create(TopicName),
+    Create {
+        #[command(flatten)]
+        name: TopicName,
+        /// Create it even if work waits for a service of this name. Those messages are then published.
+        #[arg(long)]
+        force: bool,
+    },
     /// List topics.
     List(PageArgs),
     /// Show a topic and its subscriptions.
@@ -37,6 +43,9 @@ enum Command {
     Delete {
         #[command(flatten)]
         name: TopicName,
+        /// Delete it even if its subscribers have not got all publications.
+        #[arg(long)]
+        force: bool,
         /// Delete it without a question.
         #[arg(long, short = 'y')]
         yes: bool,
@@ -67,6 +76,10 @@ impl TopicName {
     fn path(&self) -> String {
         format!("{BASE}/{}", self.topic)
     }
+
+    fn path_with(&self, force: bool) -> String {
+        format!("{}{}", self.path(), if force { "?force=true" } else { "" })
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -93,22 +106,25 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
     match args.command {
-        Command::Create(name) => show(output, &client.send(Call::put(name.path())).await?),
+        Command::Create { name, force } => {
+            show(output, &client.send(Call::put(name.path_with(force))).await?)
+        }
         Command::Get(name) => show(output, &client.send(Call::get(name.path())).await?),
         Command::List(page) => {
             let mut path = BASE.to_owned();
             page.push(&mut path);
             show_page(output, &client.send(Call::get(path)).await?)
         }
-        Command::Delete { name, yes } => {
+        Command::Delete { name, force, yes } => {
             let topic = &name.topic;
+            name_use::warn_of_schedules(&client, topic.as_str()).await;
             if !yes
                 && output::can_prompt()
                 && !output::confirm(&format!("Delete {topic} with all its subscriptions?"))?
             {
                 return Err(output::report_declined());
             }
-            client.send(Call::delete(name.path())).await?;
+            client.send(Call::delete(name.path_with(force))).await?;
             output::note(&format!("deleted {topic}. Copies that exist are still delivered"));
             Ok(())
         }

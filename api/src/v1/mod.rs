@@ -9,6 +9,7 @@ pub(crate) mod control;
 pub mod dead_letter;
 pub mod job;
 pub mod message;
+mod name_use;
 pub mod overview;
 mod page;
 mod saga;

@@ -31,6 +31,7 @@ mod hidden_headers;
 mod jobs;
 mod messages;
 mod middleware;
+mod name_use;
 mod operations;
 mod operator_decisions;
 mod ordering;

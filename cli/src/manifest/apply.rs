@@ -13,7 +13,8 @@ use super::plan::{self, ChangeAction, DesiredSchedule, DesiredService, PlannedCh
 use super::registry::{RegisteredService, Registry};
 use super::{Fields, secrets};
 use crate::args::ClientArgs;
-use crate::{Exit, Failure, Output, arg_parsers, output};
+use crate::name_use::NameUse;
+use crate::{Exit, Failure, Output, arg_parsers, output, schedules};
 
 const REGISTER: &str = "/api/v1/services/register";
 
@@ -68,7 +69,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     for change in
         deletions.iter().filter(|change| matches!(change.kind, ResourceKind::Service | ResourceKind::Topic))
     {
-        require_empty_backlog(&client, change).await?;
+        require_unused(&client, change).await?;
     }
     if changes.is_empty() {
         output::note("no changes: the hub matches the file");
@@ -123,7 +124,9 @@ async fn preview_schedule(
     let body = Value::from(fields).to_string();
     let path = format!("/api/v1/schedules/{name}");
     let preview = Call::put(format!("{path}?dry_run=true&allow_unregistered=true")).json(body.clone());
-    Ok(DesiredSchedule { schedule: client.send(preview).await?.json()?, put: Call::put(path).json(body) })
+    let response = client.send(preview).await?;
+    schedules::print_warnings(&response)?;
+    Ok(DesiredSchedule { schedule: response.json()?, put: Call::put(path).json(body) })
 }
 
 fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
@@ -133,21 +136,27 @@ fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
     changes.iter().try_for_each(|change| output::print(output::printable(&change.to_string()).as_bytes()))
 }
 
-async fn require_empty_backlog(client: &Client, change: &PlannedChange) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct BacklogDepth {
-        depth: usize,
-    }
+async fn require_unused(client: &Client, change: &PlannedChange) -> Result<(), Failure> {
     let PlannedChange { kind, name, .. } = change;
-    let BacklogDepth { depth } =
-        client.send(Call::get(format!("/api/v1/services/{name}/backlog"))).await?.json()?;
-    if depth == 0 {
+    let NameUse { depth, open_sagas, .. } = NameUse::read(client, name).await?;
+    let (cause, cure) = if open_sagas > 0 {
+        (
+            format!("{} may still need it", pluralize(open_sagas, "open saga")),
+            "wait for their end; to see them: message-hub sagas list".to_owned(),
+        )
+    } else if depth > 0 {
+        (
+            format!("it has {}", pluralize(depth, "open message")),
+            format!(
+                "wait for their delivery, or cancel them; to see them: message-hub messages list --target {name}"
+            ),
+        )
+    } else {
         return Ok(());
-    }
+    };
+
     output::note(&format!(
-        "error: the {kind} {name} cannot be pruned: it has {}. Nothing was changed\n\
-         cure: wait for their delivery, or cancel them; to see them: message-hub messages list --target {name}",
-        pluralize(depth, "open message")
+        "error: the {kind} {name} cannot be pruned: {cause}. Nothing was changed\ncure: {cure}"
     ));
     Err(Failure::Reported(Exit::Refused))
 }

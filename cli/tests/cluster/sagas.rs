@@ -41,6 +41,14 @@ async fn process(url: &str) -> anyhow::Result<Value> {
     Ok(message)
 }
 
+/// Waits until a message is pending, and returns its id.
+async fn waiting_message(user: &User<'_>) -> anyhow::Result<String> {
+    until("a message waits", || async {
+        id(&user.succeed("messages list --status pending").await?["items"][0])
+    })
+    .await
+}
+
 async fn expect_steps(url: &str, phase: &str, steps: [&str; 2]) -> anyhow::Result<()> {
     for step in steps {
         let saga = &process(url).await?["saga"];
@@ -57,6 +65,7 @@ async fn a_restored_saga_is_stuck_until_an_operator_moves_it_forward_or_back() -
     let user = User { home, url: &node.url };
     let saga = id(&user.succeed("sagas start -f saga.json").await?)?;
     user.succeed("schedules set nightly --cron @yearly --sender shop --target stock --type t").await?;
+    waiting_message(&user).await?;
     user.succeed("backup save hub.backup").await?;
     // The backup does not know these.
     expect_steps(&node.url, "action", ["a", "b"]).await?;
@@ -78,6 +87,11 @@ async fn a_restored_saga_is_stuck_until_an_operator_moves_it_forward_or_back() -
         assert_eq!(user.run("schedules run nightly").await?.0, Some(3));
         user.succeed("cluster resume").await?;
         assert_eq!(user.succeed("sagas list").await?["items"][0]["stuck_reason"], "restored");
+        assert_eq!(user.succeed("sagas retry --service stock").await?["retried"], json!([]));
+
+        let withheld = waiting_message(&user).await?;
+        assert_eq!(user.succeed("messages receive stock").await?["messages"], json!([]));
+        assert_eq!(user.succeed(&format!("messages get {withheld}")).await?["status"], "expired");
 
         user.succeed(&format!("sagas {decision} {saga}")).await?;
         expect_steps(&node.url, phase, steps).await?;
@@ -152,6 +166,41 @@ async fn a_schedule_keeps_its_zone_and_its_sender_when_its_time_is_changed() -> 
         [&changed["cron"], &changed["time_zone"], &changed["message"]["sender_service"]],
         ["@monthly", "Europe/Berlin", "shop"]
     );
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_stays_until_the_sagas_that_are_stuck_at_it_are_retried() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut node = start(folder.path()).await?;
+    let user = User { home: folder.path(), url: &node.url };
+    let write_manifest =
+        |text| std::fs::write(folder.path().join("hub.yaml"), format!("label: shop\n{text}"));
+    write_manifest("services: {stock: {delivery: {mode: pull}}}")?;
+    user.succeed("apply -f hub.yaml").await?;
+
+    // The second action is cancelled, and then the compensation of the first.
+    let saga = id(&user.succeed("sagas start -f saga.json").await?)?;
+    process(&node.url).await?;
+    for _ in 0..2 {
+        user.succeed(&format!("messages cancel {}", waiting_message(&user).await?)).await?;
+    }
+    assert_eq!(user.succeed(&format!("sagas get {saga} --wait 1m")).await?["status"], "stuck");
+
+    write_manifest("topics: [other]")?;
+    assert_eq!(user.run("apply -f hub.yaml --prune --yes").await?.0, Some(3));
+    assert_eq!(user.succeed("topics list").await?["items"], json!([]));
+
+    assert_eq!(user.succeed("sagas retry --service other").await?["retried"], json!([]));
+    assert_eq!(user.succeed("sagas retry --service stock").await?["retried"], json!([saga]));
+    process(&node.url).await?;
+    assert_eq!(user.succeed(&format!("sagas get {saga} --wait 1m")).await?["status"], "compensated");
+
+    user.succeed("schedules set nightly --cron @yearly --sender shop --target stock --type t").await?;
+    let removal = user.command("services deregister stock").env("MESSAGE_HUB_URL", user.url).output().await?;
+    let notes = String::from_utf8(removal.stderr)?;
+    assert!(removal.status.success() && notes.contains("the schedule nightly sends to stock"), "{notes}");
     node.stop().await;
     Ok(())
 }

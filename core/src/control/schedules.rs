@@ -13,6 +13,11 @@ use crate::time::Timestamp;
 const MAX_FIRINGS: usize = 2 * MAX_SCHEDULES;
 
 impl State {
+    /// The schedules that send to a service or a topic, sorted by name.
+    pub fn schedules_to<'a>(&'a self, target: &'a ServiceName) -> impl Iterator<Item = &'a Arc<Schedule>> {
+        self.schedules.values().filter(move |schedule| schedule.definition.message.target == *target)
+    }
+
     /// The schedule that a caller is about to change, if it exists.
     ///
     /// # Errors

@@ -122,6 +122,7 @@ pub(super) fn register(
     decisions::reapply(state, &mut service);
     let secret = (!registration.is_own_secret).then(|| registration.fresh_secret.clone());
     state.services.insert(name.clone(), Arc::new(service));
+    state.deleted_topics.remove(name);
     recovery::recover(state, name);
     Ok(service_reply(name.clone(), true, secret))
 }
@@ -279,7 +280,10 @@ pub(super) fn deregister(state: &mut State, name: &ServiceName, force: bool) -> 
     state.breakers.remove(name);
     state.recoveries.remove(name);
     topics::remove_subscriptions(state, name);
-    state.services.remove(name).map(|_| CachedReply::Done).ok_or(Refusal::NoService)
+    if state.services.remove(name).ok_or(Refusal::NoService)?.is_topic() {
+        topics::record_deleted(state, name);
+    }
+    Ok(CachedReply::Done)
 }
 
 /// `ChangeAt`: refuses the change if the service is at another revision.

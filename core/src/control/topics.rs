@@ -9,6 +9,9 @@ use crate::id::ServiceName;
 use crate::registry::{Service, check_subscription};
 use crate::topic::{MAX_SUBSCRIBERS, Subscription};
 
+/// Most deleted topics that are remembered. The oldest goes first.
+const MAX_DELETED_TOPICS: usize = 10_000;
+
 impl State {
     /// The topic with this name.
     #[must_use]
@@ -73,6 +76,21 @@ pub(super) fn remove_subscriptions(state: &mut State, name: &ServiceName) {
             unsubscribe(state, topic, name);
         }
     }
+}
+
+/// Remembers that the name was a topic's.
+pub(super) fn record_deleted(state: &mut State, topic: &ServiceName) {
+    if state.formats < Formats::V0_4 {
+        return;
+    }
+
+    let deleted = &mut state.deleted_topics;
+    if deleted.len() >= MAX_DELETED_TOPICS
+        && let Some(oldest) = deleted.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
+    {
+        deleted.remove(&oldest);
+    }
+    deleted.insert(topic.clone(), state.clock);
 }
 
 /// Refuses a topic where only a service will do.

@@ -4,5 +4,5 @@
 mod copies;
 mod subscription;
 
-pub use copies::{Publication, copies_of, copy_id};
+pub use copies::{Publication, copies_of, copy_id, misdirection};
 pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};

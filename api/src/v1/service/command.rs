@@ -15,6 +15,7 @@ use crate::extract::IfMatch;
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, no_service};
+use crate::v1::name_use;
 
 /// A request about one service, from a caller that may change it.
 pub(super) struct ServiceRequest<'a> {
@@ -62,6 +63,11 @@ impl ServiceRequest<'_> {
         let own = self.state_if_own().await?;
         let concerns_decision = own.as_ref().is_some_and(|state| state.has_operator_decision(service));
         let command = async {
+            if !force {
+                let state = self.hub.read_control(true, self.hub.deadline()).await?;
+                name_use::check_removal(self.hub, &state, service).await?;
+            }
+
             match own.as_ref().filter(|_| !self.is_operator()) {
                 Some(state) if state.formats >= Formats::V0_3 => {
                     Ok(Command::OwnDeregister { service: service.clone(), force, revision: self.revision() })

@@ -254,15 +254,18 @@ pub(super) async fn backlog(
     params.finish()?;
     let deadline = hub.deadline();
     let backlog = hub.store_call(deadline, hub.store.backlog(&name)).await.map_err(read_problem)?;
-    let is_registered =
-        backlog.accepted_total > 0 || backlog.depth > 0 || hub.view.current().services.contains_key(&name);
-    if !is_registered && !hub.read_control(true, deadline).await?.services.contains_key(&name) {
+    let state = hub.view.current();
+    let view = BacklogView::new(&name, &backlog, &state, hub.clock.now());
+
+    let has_work = view.depth > 0 || view.open_sagas > 0 || !view.schedules.is_empty();
+    let is_known = has_work || view.accepted_total > 0 || state.services.contains_key(&name);
+    if !is_known && !hub.read_control(true, deadline).await?.services.contains_key(&name) {
         return Err(Problem::new(
             code::NO_SERVICE,
             format!("no service {name} is registered, and nothing waits for it"),
         ));
     }
-    let mut response = Json(BacklogView::new(&name, &backlog, hub.clock.now())).into_response();
+    let mut response = Json(view).into_response();
     response
         .headers_mut()
         .insert(HUB_CONSISTENCY, HeaderValue::from_static(consistency_name(Consistency::Stale)));

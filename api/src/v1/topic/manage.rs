@@ -21,19 +21,26 @@ use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
+use crate::v1::name_use;
 use crate::v1::service::generate_secret;
 
 const MANAGERS: [Scope; 2] = [Scope::TopicsManage, Scope::ClusterAdmin];
 
 /// Create a topic
 ///
-/// A repeat changes nothing. Topics and services share one set of names.
+/// A repeat changes nothing. Topics and services share one set of names, so it is refused while messages, sagas or schedules wait
+/// for a service of this name.
 #[utoipa::path(
     put,
     path = "/api/v1/topics/{name}",
     operation_id = "createTopic",
     tag = "topics",
-    params(("name" = String, Path, description = "The topic's name."), ReasonHeader, IdempotencyKeyHeader),
+    params(
+        ("name" = String, Path, description = "The topic's name."),
+        ("force" = Option<bool>, Query, description = "Create it even if work waits for a service of this name. Those messages are then published, except those of sagas."),
+        ReasonHeader,
+        IdempotencyKeyHeader,
+    ),
     request_body = Option<TopicInput>,
     responses(
         (status = 201, description = "Created.", body = TopicView),
@@ -44,17 +51,22 @@ pub(super) async fn create(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
     Path(name): Path<String>,
-    params: Params,
+    mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&MANAGERS)?;
     let topic = name.parse().map_err(|error| {
         Problem::new(code::BAD_REQUEST, format!("in the path: the name of a topic {error}"))
     })?;
+    let force = params.flag("force");
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let label = json::read_valid(&body.bytes, |reader| reader.text("label").map(Arc::from))?;
+    if !force {
+        name_use::check_new_topic(&hub, &topic).await?;
+    }
+
     let registration =
         Registration { label, ..Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub)) };
     let changed =
@@ -67,26 +79,39 @@ pub(super) async fn create(
 
 /// Delete a topic
 ///
-/// Its subscriptions end. Copies that exist are still delivered. Publications that were not fanned out wait until the topic is
-/// created again, or become dead letters.
+/// Its subscriptions end. Copies that exist are still delivered. It is refused while its subscribers wait for publications, unless
+/// `force=true`. These then wait until the topic is created again and has a subscriber, or become dead letters.
 #[utoipa::path(
     delete,
     path = "/api/v1/topics/{name}",
     operation_id = "deleteTopic",
     tag = "topics",
-    params(("name" = String, Path, description = "The topic's name."), ReasonHeader, IdempotencyKeyHeader),
+    params(
+        ("name" = String, Path, description = "The topic's name."),
+        ("force" = Option<bool>, Query, description = "Delete it even if its subscribers have not got all publications."),
+        ReasonHeader,
+        IdempotencyKeyHeader,
+    ),
     responses((status = 204, description = "Deleted.")),
 )]
 pub(super) async fn delete(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
     Path(name): Path<String>,
-    params: Params,
+    mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&MANAGERS)?;
-    let command = Command::Topic(TopicCommand::Delete { topic: topic_name(&name)? });
+    let topic = topic_name(&name)?;
+    let force = params.flag("force");
     change.require_path_only(&hub, params, body).await?;
+
+    let state = hub.read_control(true, hub.deadline()).await?;
+    if !force && state.topic(&topic).is_some() {
+        name_use::check_removal(&hub, &state, &topic).await?;
+    }
+
+    let command = Command::Topic(TopicCommand::Delete { topic });
     let changed = propose(&hub, &change, "topic.delete", name, command).await?;
     Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
 }

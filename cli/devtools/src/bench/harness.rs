@@ -248,10 +248,13 @@ impl Harness {
     /// Removes a service once nothing is open for it. Returns whether it is gone.
     async fn remove(&self, name: &str) -> bool {
         let path = format!("/api/v1/services/{}?drain=true", segment(name));
+        let is_needed = |found: &str| {
+            [code::BRANCHES_OPEN, code::NAME_IN_USE].iter().any(|code| code.to_string() == found)
+        };
         for _ in 0..REMOVE_ATTEMPTS {
             match self.client.send(Call::delete(path.as_str()).long()).await {
                 Ok(_) => return true,
-                Err(client::Error::Refused(problem)) if problem.code == code::BRANCHES_OPEN.to_string() => {
+                Err(client::Error::Refused(problem)) if is_needed(&problem.code) => {
                     tokio::time::sleep(REMOVE_BACKOFF).await;
                 }
                 Err(error) => return error.problem().is_some_and(|problem| problem.status == 404),

@@ -134,3 +134,18 @@ fn a_change_to_pull_does_not_bypass_an_operators_breaker() {
     assert!(matches!(cluster.register("stock", Pull), Reply::Refused(_)));
     assert!(cluster.0.state().services[&name("stock")].is_pushed());
 }
+
+#[test]
+fn a_deleted_topic_is_remembered_from_version_0_4_on_until_its_name_is_used_again() {
+    for (formats, expected) in [(Formats::V0_3, vec![]), (Formats::V0_4, vec![name("orders")])] {
+        let mut cluster = Cluster::new();
+        cluster.apply(Command::FinishUpgrade(formats));
+        for service in ["orders", "stock"] {
+            cluster.apply(Command::Deregister { service: name(service), force: false });
+        }
+        assert_eq!(cluster.0.state.deleted_topics.keys().cloned().collect::<Vec<_>>(), expected);
+
+        cluster.register("orders", Pull);
+        assert!(cluster.0.state.deleted_topics.is_empty());
+    }
+}

@@ -72,3 +72,16 @@ fn snapshots_with_topics_are_read() {
     assert_eq!(state.subscriptions[&topic()][&name()], subscription());
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
 }
+
+#[test]
+fn snapshots_with_deleted_topics_are_read() {
+    let commands = [
+        Command::FinishUpgrade(Formats::V0_4),
+        register(topic(), DeliveryMode::Topic),
+        Command::Topic(TopicCommand::Delete { topic: topic() }),
+    ];
+
+    let machine = super::check_snapshot("snapshot_deleted_topics", commands);
+
+    assert_eq!(machine.state().deleted_topics[&topic()], at(7));
+}

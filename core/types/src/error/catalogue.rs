@@ -82,7 +82,7 @@ catalogue! {
     1206 BACKLOG_FULL 429 "Target's backlog is full" "Too many messages wait for this target, they are too large together, or they have waited too long. `bound` in the problem says which." "Try again after `Retry-After`. `/services/{name}/backlog` shows why the backlog does not drain; messages.backlog_limit, backlog_bytes and backlog_age set the limits."
     1207 TYPE_REFUSED 422 "Target does not take this message type" "The target has registered the message types it accepts, and this is not one of them." "Correct the type, or register it with the target."
     1208 EXPIRED 409 "Message has expired" "The message's `expires_at` has passed, so it cannot be replayed." "Send a new message, or discard this one."
-    1209 BATCH_REFUSED 422 "Batch refused" "The batch is atomic, and at least one of its messages was refused. Nothing was stored." "Correct the messages that have a problem in `results`, and send the batch again."
+    1209 BATCH_REFUSED 422 "Batch refused" "The batch is atomic, and at least one of its messages was refused. Nothing was stored." "With `Retry-After`, a backlog is full: send the same batch again then. Otherwise, first correct the messages that have a problem in `results`."
     1210 RATE_LIMITED 429 "Messages come too fast" "The caller, or all callers of one target together, exceeded the cluster's rate limit." "Send again after `Retry-After`, and more slowly. The `RateLimit` headers say what is left; limits.caller_per_second and limits.target_per_second set the limits."
     1211 NO_JOB 404 "No such job" "No job has this number, or it ended so long ago that the hub has forgotten it." "`message-hub dead-letters jobs` lists the jobs that run, and the last ones that ended."
     1212 TOO_MANY_JOBS 429 "Too many jobs run" "The limit on jobs that run at the same time is reached." "Wait until one ends, or stop one: `message-hub dead-letters jobs` lists them."
@@ -101,6 +101,7 @@ catalogue! {
     1312 NO_SUBSCRIPTION 404 "No such subscription" "The service has no subscription to this topic." "Check the names. `message-hub topics get` shows the subscriptions of a topic."
     1313 TOO_MANY_SUBSCRIBERS 409 "Topic has too many subscribers" "A topic has at most 100 subscribers." "Remove a subscription, or publish to a second topic."
     1314 SECRET_MISMATCH 409 "Service has another signing secret" "A registration sets `signing_secret` only for a new service. This one is not among the valid secrets of the existing service." "Use the current secret. To change it, run `message-hub services secret rotate NAME --secret-file FILE` first."
+    1315 NAME_IN_USE 409 "Work still depends on this name" "Removing this service or topic would leave sagas or publications unfinished. Or a new topic would get what waits for a service of the same name, or the reverse." "Let that work end, or cancel it; `message-hub services backlog NAME` shows it. To remove the name or create the topic anyway, add `force=true`, or `--force` on the command line."
     1401 NO_LEADER 503 "No leader" "The cluster has no leader at the moment: an election is running, or a majority of nodes is down." "Try again after `Retry-After`. If it persists, start the missing nodes."
     1402 UNKNOWN_OUTCOME 504 "Outcome unknown" "The deadline passed after the write was sent, so it may or may not have been done." "Ask again with the same Idempotency-Key, or look the message up by its id."
     1403 OVERLOADED 503 "Node is too busy" "Too many requests wait in this node." "Try again after `Retry-After`."
@@ -131,7 +132,7 @@ catalogue! {
     1613 COMMITTED 409 "Transaction was committed" "You asked to roll back a transaction that is already committed. This is final." "Undo its effects with a new transaction."
 
     1701 NO_SAGA 404 "No such saga" "No saga has this id, another caller started it, or it ended more than 7 days ago." "Check the id. Use the token that started it, or one with cluster:admin."
-    1702 SAGA_CONFLICT 409 "Saga is in another state" "You can abort a saga only before its pivot, and retry or resolve it only while it is stuck." "`message-hub sagas get ID` shows its state. To give up a pivot that waits, cancel its message, and resolve the saga."
+    1702 SAGA_CONFLICT 409 "Saga is in another state" "You can abort a saga only before its pivot, and retry or resolve it only while it is stuck." "`message-hub sagas get ID` shows its state. To give up a pivot that waits, cancel its message, and resolve the saga if it is then stuck."
     1703 TOO_MANY_SAGAS 429 "Too many open sagas" "10,000 sagas are open, or the sagas in memory are too large together." "Try again after `Retry-After`. `message-hub sagas list` shows the open ones."
 
     1801 NO_SCHEDULE 404 "No such schedule" "No schedule has this name, or it is not yours to see." "Check the name. `message-hub schedules list` shows the schedules."

@@ -7,7 +7,7 @@ use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
 use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptMode, BACKLOG_FULL_ERROR, Claimed, StoreError, Take};
-use hub_core::topic::Publication;
+use hub_core::topic::{Publication, misdirection};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::Ports;
@@ -52,6 +52,10 @@ impl BatchRunner<'_> {
         if control.leadership().leader.is_none() || !is_active(&registry.borrow(), topic) {
             return Ok(false);
         }
+        if self.awaits_subscriber(topic).await? {
+            return Ok(false);
+        }
+
         let started_at = clock.now();
         let take = Take {
             target: topic.clone(),
@@ -70,6 +74,11 @@ impl BatchRunner<'_> {
         if barrier.is_err() || !is_active(&state, topic) {
             self.settle_all(&leased, &SettleOutcome::Released).await?;
             return Ok(false);
+        }
+
+        let leased = self.dead_letter_misdirected(&state, topic, leased).await?;
+        if leased.is_empty() {
+            return Ok(true);
         }
 
         let publications: Vec<_> = leased.iter().map(|one| Publication::new(&one.message, &state)).collect();
@@ -96,6 +105,41 @@ impl BatchRunner<'_> {
             );
         }
         Ok(true)
+    }
+
+    /// Whether the topic has no subscriber yet, and publications that are older than itself.
+    async fn awaits_subscriber(&self, topic: &ServiceName) -> Result<bool, StoreError> {
+        let state = self.ports.registry.borrow().clone();
+        let Some(topic) = state.topic(topic).filter(|_| !state.subscriptions.contains_key(topic)) else {
+            return Ok(false);
+        };
+
+        let oldest = self.ports.store.backlog(&topic.name).await?.oldest;
+        Ok(oldest.is_some_and(|oldest| oldest < topic.created_at))
+    }
+
+    /// Makes dead letters of the [misdirected](misdirection) messages, and returns the others.
+    async fn dead_letter_misdirected(
+        &self,
+        state: &State,
+        topic: &ServiceName,
+        mut leased: Vec<Claimed>,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let reason = DeadReason::NoTarget;
+        let mut settlements = Vec::new();
+        leased.retain(|one| {
+            let Some(error) = misdirection(&one.message, state) else { return true };
+            let dead = Settlement::without_attempt(one.claim.clone(), SettleOutcome::Dead(reason));
+            settlements.push(Settlement { error: Some(error.into()), urgent: true, ..dead });
+            false
+        });
+        let Some(error) = settlements.first().map(|first| first.error.clone()) else { return Ok(leased) };
+
+        let count = settlements.len() as u64;
+        self.ports.queue.settle_leases(settlements, self.deadline()).await?;
+        // The receiver outlives this sender.
+        let _ = self.dead.send(DeadLetterEvent { service: topic.clone(), reason, count, error });
+        Ok(leased)
     }
 
     async fn store_copies(

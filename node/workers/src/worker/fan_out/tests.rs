@@ -3,8 +3,9 @@
 use std::time::Instant;
 
 use hub_core::control::State;
-use hub_core::id::MessageId;
-use hub_core::message::{Filter, NewMessage, Priority, Record, Status};
+use hub_core::id::{MessageId, SagaId};
+use hub_core::message::{Extras, Filter, NewMessage, Priority, Record, SagaExtras, Status};
+use hub_core::origin::{SagaOrigin, SagaPhase};
 use hub_core::port::{
     BacklogLimits, CancelOutcome, Committed, Leadership, ProposeError, ReadError, Submitted,
 };
@@ -212,6 +213,44 @@ async fn a_publication_without_subscribers_is_delivered_and_counted() {
     assert_eq!(harness.embedded.record(id).await.status, Status::Delivered);
     assert_eq!(harness.copies(id).await, []);
     assert_eq!(harness.counter("hub_topic_publications_total", "no_subscriber"), 1.0);
+}
+
+#[tokio::test]
+async fn publications_that_are_older_than_their_topic_wait_for_a_subscriber_and_are_never_dropped() {
+    let harness = Harness::new(BacklogLimits::NONE).await;
+    let embedded = &harness.embedded;
+    let wanted = harness.publish().await;
+    let unwanted =
+        embedded.accept(NewMessage { message_type: "other".into(), ..embedded.message(TOPIC) }).await;
+
+    embedded.clock.advance(LEASE);
+    let again = Service { created_at: embedded.clock.now(), ..topic() };
+    harness.change(|state| drop(state.services.insert(topic().name, Arc::new(again))));
+    harness.control.read_barrier(embedded.deadline()).await.unwrap();
+    assert!(!harness.run_batch().await);
+    assert_eq!(embedded.record(wanted).await.status, Status::Pending);
+
+    let things = Subscription { message_types: vec!["thing.*".into()], ..Subscription::default() };
+    harness.subscribe_with(service("a", &[]), things);
+    harness.control.read_barrier(embedded.deadline()).await.unwrap();
+    harness.run_batch().await;
+    assert_eq!(targets(&harness.copies(wanted).await), ["a"]);
+    assert_eq!(embedded.record(unwanted).await.dead_reason.as_deref(), Some("no_target"));
+}
+
+#[tokio::test]
+async fn the_message_of_a_saga_is_never_published() {
+    let harness = Harness::new(BacklogLimits::NONE).await;
+    let embedded = &harness.embedded;
+    harness.subscribe("a");
+    let origin =
+        SagaOrigin { id: SagaId(uuid::Uuid::nil()), step: "pay".parse().unwrap(), phase: SagaPhase::Action };
+    let extras = Extras { saga: Some(SagaExtras { origin, replies: "{}".to_owned() }), ..Extras::default() };
+    let id = embedded.accept(NewMessage { extras: Some(Arc::new(extras)), ..embedded.message(TOPIC) }).await;
+
+    harness.run_batch().await;
+
+    assert_eq!((embedded.record(id).await.status, harness.stored_copies().await), (Status::DeadLetter, 0));
 }
 
 #[tokio::test]

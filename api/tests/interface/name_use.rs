@@ -1,0 +1,102 @@
+//! Removing and reusing the name of a service or a topic while work depends on it.
+
+use std::sync::atomic::Ordering;
+
+use hub_core::access::Scope;
+use hub_core::error::code;
+use hub_core::message::Status;
+use serde_json::{Value, json};
+
+use crate::harness::{Call, Harness, token};
+use crate::sagas::stuck_at_pivot;
+
+const STOCK: &str = "/api/v1/services/stock";
+const STOCK_TOPIC: &str = "/api/v1/topics/stock";
+const ORDERS: &str = "/api/v1/topics/orders";
+
+/// Returns the body of the refusal.
+async fn expect_in_use(harness: &Harness, call: Call) -> String {
+    let response = harness.call(call.admin()).await.expect(409);
+    let body = response.text();
+    response.rejected(code::NAME_IN_USE);
+    body
+}
+
+async fn backlog_of_stock(harness: &Harness) -> Value {
+    harness.call(Call::get(&format!("{STOCK}/backlog")).admin()).await.expect(200).json()
+}
+
+fn register_orders() -> Call {
+    Call::post("/api/v1/services/register").json(&json!({"name": "orders", "delivery": {"mode": "pull"}}))
+}
+
+#[tokio::test]
+async fn a_service_that_a_saga_may_need_for_a_compensation_is_removed_only_by_force() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let saga = stuck_at_pivot(&harness).await.to_string();
+    assert_eq!(backlog_of_stock(&harness).await["open_sagas"], 1);
+
+    let itself = token("stock", &[Scope::ServicesRegister]);
+    harness.call(Call::delete(STOCK).token(&itself)).await.rejected(code::NAME_IN_USE);
+    assert!(expect_in_use(&harness, Call::delete(&format!("{STOCK}?drain=true"))).await.contains(&saga));
+
+    harness.call(Call::delete(&format!("{STOCK}?force=true")).admin()).await.expect(204);
+    assert!(expect_in_use(&harness, Call::put(STOCK_TOPIC)).await.contains(&saga));
+    harness.register("stock").await;
+}
+
+#[tokio::test]
+async fn a_topic_takes_over_the_messages_of_a_removed_service_only_by_force() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let store = &harness.fakes.store;
+    harness.send("", json!({"target_service": "stock"})).await.expect(202);
+    store.records.lock().values_mut().for_each(|record| record.status = Status::Held);
+    harness.call(Call::delete(STOCK).admin()).await.expect(204);
+    store.lag.store(3, Ordering::SeqCst);
+
+    let refusal = expect_in_use(&harness, Call::put(STOCK_TOPIC)).await;
+    assert!(refusal.contains("open messages (3); held messages"), "{refusal}");
+
+    harness.call(Call::put(&format!("{STOCK_TOPIC}?force=true")).admin()).await.expect(201);
+    harness.call(Call::put(STOCK_TOPIC).admin()).await.expect(200);
+}
+
+#[tokio::test]
+async fn a_topic_that_owes_copies_is_deleted_only_by_force_and_only_a_topic_inherits_its_publications() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let depth = &harness.fakes.store.depth;
+    harness.call(Call::put(&format!("{ORDERS}/subscriptions/stock")).admin()).await.expect(201);
+    depth.store(100, Ordering::SeqCst);
+
+    tokio::join!(
+        expect_in_use(&harness, Call::delete(ORDERS)),
+        expect_in_use(&harness, Call::delete("/api/v1/services/orders"))
+    );
+    harness.call(Call::delete(&format!("{ORDERS}?force=true")).admin()).await.expect(204);
+    expect_in_use(&harness, register_orders()).await;
+    harness.call(Call::put(ORDERS).admin()).await.expect(201);
+
+    harness.call(Call::delete(ORDERS).admin()).await.expect(204);
+    depth.store(0, Ordering::SeqCst);
+    harness.call(register_orders().admin()).await.expect(201);
+}
+
+#[tokio::test]
+async fn a_schedule_outlives_its_target_and_keeps_the_name_for_a_target_of_the_same_kind() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    for (field, target, path) in [("target_service", "stock", STOCK), ("topic", "orders", ORDERS)] {
+        let schedule =
+            json!({"cron": "@daily", "message": {field: target, "message_type": "t", "content": 1}});
+        harness
+            .call(Call::put(&format!("/api/v1/schedules/to-{target}")).admin().json(&schedule))
+            .await
+            .expect(201);
+        harness.call(Call::delete(path).admin()).await.expect(204);
+    }
+    assert_eq!(backlog_of_stock(&harness).await["schedules"], json!(["to-stock"]));
+
+    assert!(expect_in_use(&harness, Call::put(STOCK_TOPIC)).await.contains("to-stock"));
+    assert!(expect_in_use(&harness, register_orders()).await.contains("to-orders"));
+    harness.register("stock").await;
+    harness.call(Call::put(ORDERS).admin()).await.expect(201);
+}
