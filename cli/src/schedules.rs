@@ -6,7 +6,7 @@ use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::schedule::MAX_INTERVAL_S;
 use message_hub_client::{Answer, Call, Client, Error, MessageInput};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::arg_parsers::json_text;
 use super::args::ClientArgs;
@@ -126,7 +126,7 @@ struct TimingArgs {
     /// An interval instead, e.g. 15m.
     #[arg(long = "every", group = "when", value_parser = time_args::seconds_between(1, MAX_INTERVAL_S), value_name = "DURATION")]
     every_seconds: Option<u32>,
-    /// Whether a run is sent while the last message is open [default: allow].
+    /// Whether a run is sent while an earlier one is open [default: allow].
     #[arg(long, value_parser = ["allow", "skip"])]
     overlap: Option<String>,
     /// Which of the runs that are over a minute late is sent [default: last].
@@ -158,7 +158,7 @@ struct MessageArgs {
     /// With a key, a run waits until the one before it has ended.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     ordering_key: Option<String>,
-    /// Give a run up after this time, e.g. 2h.
+    /// Give a run up this long after it was due, e.g. 2h.
     #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     ttl: Option<u64>,
 }
@@ -236,7 +236,24 @@ async fn current_zone(client: &Client, name: &ScheduleArg) -> Result<Option<Stri
     }
 }
 
+/// Prints the warnings of the schedule in a response.
+pub(crate) fn print_warnings(response: &Answer) -> Result<(), Error> {
+    #[derive(Deserialize)]
+    struct Warned {
+        name: String,
+        #[serde(default)]
+        warnings: Vec<String>,
+    }
+
+    let Warned { name, warnings } = response.json()?;
+    for warning in warnings {
+        output::note(&format!("warning: schedule {name}: {warning}"));
+    }
+    Ok(())
+}
+
 fn show(output: Output, response: &Answer) -> Result<(), Failure> {
+    print_warnings(response)?;
     output.item(&response.body, ITEM)?;
     if !output.is_table() {
         return Ok(());

@@ -90,3 +90,18 @@ async fn a_run_that_is_repeated_with_its_key_fires_once() {
     let (first, second) = tokio::join!(run(), run());
     assert_eq!((first, harness.fakes.control.view().firings.len()), (second, 1));
 }
+
+#[tokio::test]
+async fn a_nickname_is_stored_in_lower_case_and_an_ambiguous_expression_gets_a_warning() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    for (cron, stored, has_warnings) in
+        [("@DAILY", "@daily", false), ("0 9 */1 * MON", "0 9 */1 * MON", true)]
+    {
+        let mut body = definition();
+        body["cron"] = cron.into();
+
+        let set = harness.call(Call::put(NIGHTLY).admin().json(&body)).await.json();
+
+        assert_eq!((&set["cron"], set["warnings"].is_array()), (&json!(stored), has_warnings));
+    }
+}

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MISFIRE_THRESHOLD, Timing};
+use super::{Due, MISFIRE_THRESHOLD, Timetable, Timing};
 use crate::error::FieldError;
 use crate::id::{MessageId, ScheduleName};
-use crate::message::{Extras, NewMessage, Template, derived_id};
+use crate::message::{Extras, Filter, NewMessage, Template, derived_id};
 use crate::origin::ScheduleOrigin;
 use crate::registry::is_short_text;
-use crate::time::Timestamp;
+use crate::time::{Moment, Timestamp};
 
 /// Most schedules of a cluster.
 pub const MAX_SCHEDULES: usize = 1_000;
 /// Most bytes of a schedule's message.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
-/// What happens if a run is due while the message of the last one is open.
+/// What happens if a run is due while the message of an earlier one is open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overlap {
     /// It is sent.
@@ -65,7 +65,7 @@ impl CatchUp {
 pub enum SkipReason {
     /// See [`Overlap::Skip`].
     Overlap,
-    /// See [`CatchUp::None`].
+    /// It was too late: see [`Schedule::due`].
     Missed,
 }
 
@@ -144,6 +144,11 @@ impl Definition {
             return Err(FieldError::invalid("/overlap", detail));
         }
         Ok(())
+    }
+
+    /// The date on which the TTL of the run for `date` ends.
+    fn expiry(&self, date: Timestamp) -> Option<Timestamp> {
+        self.message.ttl_s.map(|seconds| date.plus(Duration::from_secs(seconds)))
     }
 }
 
@@ -230,6 +235,33 @@ impl Schedule {
         self.enabled && self.last_run.is_none_or(|run| run.is_sent)
     }
 
+    /// What it does `now`. Beyond what [`CatchUp`] says, a late run is left out if its TTL is over, or if it would make the
+    /// schedule skip a newer one that is due.
+    #[must_use]
+    pub fn due(&self, timetable: &Timetable, now: Timestamp) -> Due {
+        let definition = &self.definition;
+        let due = timetable.due(self.cursor, now, definition.catch_up);
+        let Due::Now(date) = due else { return due };
+
+        let has_expired = definition.expiry(date).is_some_and(|end| end <= now);
+        let is_superseded = definition.overlap == Overlap::Skip
+            && timetable.runs_after(date).next().is_some_and(|next| next <= now);
+        if has_expired || is_superseded { Due::Missed(date) } else { due }
+    }
+
+    /// The filter that lists the messages of its runs. With a correlation id of its own, other messages may pass, too.
+    #[must_use]
+    pub fn run_filter(&self) -> Filter {
+        let message = &self.definition.message;
+        let correlation_id =
+            message.correlation_id.clone().unwrap_or_else(|| correlation_id(&self.name).into());
+        Filter {
+            correlation_id: Some(correlation_id),
+            target: Some(message.target.clone()),
+            ..Filter::default()
+        }
+    }
+
     /// Records a run for `date`.
     pub(crate) fn fire(&mut self, date: Timestamp, now: Timestamp) -> Firing {
         let previous = self.last_run.map(|run| run.message.0).unwrap_or_default();
@@ -256,13 +288,21 @@ pub struct Firing {
 }
 
 impl Firing {
-    /// Its message, to be stored `now`.
+    /// Its message, to be stored `now`. Its TTL counts from when the run was due.
     #[must_use]
-    pub fn to_message(&self, now: Timestamp, max_age: Duration) -> NewMessage {
+    pub fn to_message(&self, now: Moment, max_age: Duration) -> NewMessage {
         let Definition { timing, message, .. } = &*self.definition;
         let schedule =
             Some(ScheduleOrigin { name: self.schedule.clone(), scheduled_at: timing.format(self.date) });
         let extras = Extras { keep_reply: message.keep_reply, schedule, ..Extras::default() };
-        message.to_message(self.message, &format!("schedule:{}", self.schedule), extras, now, max_age)
+        let message =
+            message.to_message(self.message, &correlation_id(&self.schedule), extras, now.time, max_age);
+
+        let expires_at = self.definition.expiry(self.date).map(|end| now.time.plus(end.since(now.date)));
+        NewMessage { expires_at, ..message }
     }
+}
+
+fn correlation_id(schedule: &ScheduleName) -> String {
+    format!("schedule:{schedule}")
 }

@@ -13,18 +13,18 @@ use super::CatchUp;
 use crate::error::FieldError;
 use crate::time::Timestamp;
 
-/// A run that is at most this late is always sent.
+/// A run that is at most this late is on time, whatever [`CatchUp`] says.
 pub const MISFIRE_THRESHOLD: Duration = Duration::from_secs(60);
 /// The longest interval: a year.
 pub const MAX_INTERVAL_S: u32 = 365 * 86_400;
 const MAX_CRON_BYTES: usize = 512;
-/// The fields of a cron expression, with the number of their values.
-const CRON_FIELDS: [(&str, u32); 5] = [
-    ("minute (0-59)", 60),
-    ("hour (0-23)", 24),
-    ("day of month (1-31)", 31),
-    ("month (1-12)", 12),
-    ("day of week (0-7)", 7),
+/// The fields of a cron expression, each with its first value and the number of its values.
+const CRON_FIELDS: [(&str, u32, u32); 5] = [
+    ("minute (0-59)", 0, 60),
+    ("hour (0-23)", 0, 24),
+    ("day of month (1-31)", 1, 31),
+    ("month (1-12)", 1, 12),
+    ("day of week (0-7)", 0, 7),
 ];
 
 /// When a schedule fires, as its caller wrote it.
@@ -45,6 +45,43 @@ pub enum Timing {
 }
 
 impl Timing {
+    /// A cron timing. A form such as `@DAILY` is kept in lower case, which all versions read.
+    #[must_use]
+    pub fn cron(expression: &str, time_zone: Arc<str>) -> Self {
+        let expression = if expression.starts_with('@') {
+            expression.to_ascii_lowercase().into()
+        } else {
+            expression.into()
+        };
+        Self::Cron { expression, time_zone }
+    }
+
+    /// Where it may not mean what its author expects from other implementations of cron.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let Self::Cron { expression, .. } = self else { return Vec::new() };
+        let fields: Vec<&str> = expression.split_whitespace().collect();
+        let [_, _, day, _, weekday] = fields[..] else { return Vec::new() };
+        let mut warnings = Vec::new();
+
+        let is_any = |field: &str| matches!(field.split(',').next(), Some("*" | "?"));
+        let matches_either = !is_any(day) && !is_any(weekday) && !weekday.starts_with('+');
+        if matches_either && (day.starts_with('*') || weekday.starts_with('*')) {
+            warnings.push(format!(
+                "it fires if either the day of month {day:?} or the day of week {weekday:?} matches, while some other crons \
+                 need both here. To need both, write \"+{weekday}\""
+            ));
+        }
+
+        let nearest_weekday_to = |part: &str| part.strip_suffix(['W', 'w'])?.parse::<u8>().ok();
+        if let Some(day) = day.split(',').filter_map(nearest_weekday_to).find(|day| *day > 28) {
+            warnings.push(format!(
+                "\"{day}W\" does not fire in a month with fewer than {day} days. For the last weekday of each month, write \"LW\""
+            ));
+        }
+        warnings
+    }
+
     /// Parses it.
     ///
     /// # Errors
@@ -120,18 +157,33 @@ fn parse_cron(expression: &str) -> Result<Cron, FieldError> {
 
 /// Names the field that is wrong, which the parser does not. Also refuses a step such as `*/90`, which would fire every hour.
 fn check_fields(parser: &CronParser, fields: &[&str]) -> Result<(), String> {
-    for (index, (field, (name, values))) in fields.iter().zip(CRON_FIELDS).enumerate() {
+    for (index, (field, (name, first, values))) in fields.iter().zip(CRON_FIELDS).enumerate() {
         let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok());
         if steps.any(|step| step > values) {
             return Err(format!(
                 "has a step that is too large for the {name}: for such an interval, use every_seconds"
             ));
         }
-        let alone: Vec<&str> =
-            (0..fields.len()).map(|other| if other == index { field } else { "*" }).collect();
-        if parser.parse(&alone.join(" ")).is_err() {
-            return Err(format!("has {field:?} in the place of the {name}"));
+
+        let is_valid = |field: &str| {
+            let alone: Vec<&str> =
+                (0..fields.len()).map(|other| if other == index { field } else { "*" }).collect();
+            parser.parse(&alone.join(" ")).is_ok()
+        };
+        if is_valid(field) {
+            continue;
         }
+
+        let mut ranges = field.split(',').filter_map(|part| part.split('/').next()?.split_once('-'));
+        let backwards =
+            ranges.find(|(from, to)| !is_valid(&format!("{from}-{to}")) && is_valid(&format!("{to}-{from}")));
+        return Err(match backwards {
+            Some((from, to)) => format!(
+                "has the range {from}-{to} as the {name}, but a range cannot wrap around: split it, as in {from}-{last},{first}-{to}",
+                last = first + values - 1,
+            ),
+            None => format!("has {field:?} in the place of the {name}"),
+        });
     }
     Ok(())
 }
@@ -220,7 +272,7 @@ mod tests {
     use super::*;
 
     fn cron(expression: &str, zone: &str) -> Timing {
-        Timing::Cron { expression: expression.into(), time_zone: zone.into() }
+        Timing::cron(expression, zone.into())
     }
 
     fn date(text: &str) -> Timestamp {
@@ -346,6 +398,15 @@ mod tests {
             ("*/60 */24 * * *", "2021-01-02T00:00"),
             ("0 0 29 FEB *", "2024-02-29T00:00"),
             ("0 0 L * *", "2021-01-31T00:00"),
+            ("@DAILY", "2021-01-02T00:00"),
+            ("0 9 */1 * MON", "2021-01-01T09:00"),
+            ("0 9 */2 * +MON", "2021-01-11T09:00"),
+            ("0 9 * * FRI-6,0-MON", "2021-01-01T09:00"),
+            ("0 0 16W * *", "2021-01-15T00:00"),
+            ("0 0 1W MAY *", "2021-05-03T00:00"),
+            ("0 0 31W 2,3 *", "2021-03-31T00:00"),
+            ("0 0 LW * *", "2021-01-29T00:00"),
+            ("0 0 * * MON#2", "2021-01-11T00:00"),
             ("0 0 13 * 2", "2021-01-05T00:00"),
         ] {
             let timetable = cron(expression, "utc").timetable().unwrap();
@@ -358,12 +419,30 @@ mod tests {
     }
 
     #[test]
+    fn only_days_that_other_crons_read_differently_get_a_warning() {
+        for (expression, cure) in
+            [("0 9 */1 * MON", "+MON"), ("0 9 1-7 * */2", "+*/2"), ("0 9 31w * *", "LW")]
+        {
+            assert!(cron(expression, "UTC").warnings().concat().contains(cure), "{expression}");
+        }
+        for expression in
+            ["@daily", "0 9 */2 * *", "0 9 * * */2", "0 9 13 * FRI", "0 9 */2 * +MON", "0 9 15W * ?"]
+        {
+            assert!(cron(expression, "UTC").warnings().is_empty(), "{expression}");
+        }
+    }
+
+    #[test]
     fn a_timing_that_cannot_work_is_refused_with_its_field() {
         for (timing, pointer, cause) in [
             (cron("0 0 30 2 *", "UTC"), "/cron", "never fires"),
             (cron("0 0 0 * * *", "UTC"), "/cron", "five fields"),
             (cron("@reboot", "UTC"), "/cron", "five fields"),
             (cron("0 24 * * *", "UTC"), "/cron", r#""24" in the place of the hour (0-23)"#),
+            (cron("0 22-2 * * *", "UTC"), "/cron", "cannot wrap around: split it, as in 22-23,0-2"),
+            (cron("0 9 * * WED,FRI-MON", "UTC"), "/cron", "as in FRI-6,0-MON"),
+            (cron("0 9 * NOV-FEB *", "UTC"), "/cron", "as in NOV-12,1-FEB"),
+            (cron("0 25-2 * * *", "UTC"), "/cron", "in the place of the hour"),
             (cron("*/90 * * * *", "UTC"), "/cron", "too large for the minute"),
             (cron("*/0 * * * ü", "UTC"), "/cron", "minute (0-59)"),
             (cron("@daily", "Europe/Bonn"), "/time_zone", "IANA"),

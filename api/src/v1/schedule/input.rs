@@ -48,7 +48,7 @@ pub(super) struct ScheduleInput<'a> {
     /// What it sends; at most 64 KiB.
     #[schema(value_type = ScheduleMessage)]
     message: &'a RawValue,
-    /// `skip` leaves a run out while the last message is open; default `allow`.
+    /// `skip` leaves a run out while an earlier one is open; default `allow`.
     #[schema(value_type = Option<String>)]
     overlap: Option<Overlap>,
     /// Of the runs that are more than 60 seconds late, `last` sends the newest, and `none` none; default `last`.
@@ -115,8 +115,8 @@ impl<'a> ScheduleInput<'a> {
     fn timing(&self) -> Result<Timing, Vec<FieldError>> {
         let invalid = |pointer, detail| Err(vec![FieldError::invalid(pointer, detail)]);
         let time_zone = self.time_zone.clone().unwrap_or_else(|| "UTC".into());
-        let timing = match (self.cron.clone(), self.every_seconds) {
-            (Some(expression), None) => Timing::Cron { expression, time_zone },
+        let timing = match (self.cron.as_deref(), self.every_seconds) {
+            (Some(expression), None) => Timing::cron(expression, time_zone),
             (None, Some(seconds)) if &*time_zone == "UTC" => Timing::Every { seconds },
             (None, Some(_)) => {
                 return invalid("/time_zone", "applies only to cron: an interval is the same in every zone");

@@ -37,7 +37,7 @@ pub(super) struct ScheduleView<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     contents_hidden: bool,
-    /// Whether a run is sent while the last message is open.
+    /// Whether a run is sent while an earlier one is open.
     overlap: &'static str,
     /// What happens to runs that are more than 60 seconds late.
     catch_up: &'static str,
@@ -54,6 +54,10 @@ pub(super) struct ScheduleView<'a> {
     /// The newest run that was left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_skip: Option<ScheduleSkipView>,
+    /// Where `cron` may not mean what it does in other programs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<String>,
 }
 
 /// The message of a schedule. The fields are those of any message.
@@ -90,7 +94,7 @@ pub(super) struct ScheduleMessage<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 128)]
     ordering_key: Option<&'a str>,
-    /// No delivery attempt starts later than this after the schedule has fired.
+    /// No delivery attempt starts later than this after the run was due.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 315_360_000)]
     ttl_seconds: Option<u64>,
@@ -210,5 +214,6 @@ fn view<'a>(caller: &Caller, schedule: &'a Schedule, now: Timestamp) -> Result<S
             scheduled_at: timing.format(skip.date),
             reason: skip.reason.as_str(),
         }),
+        warnings: timing.warnings(),
     })
 }

@@ -22,6 +22,8 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// A timer reads the date again after this long, because the date can be corrected meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
+/// How many of a schedule's newest runs are searched for an open one.
+const OVERLAP_WINDOW: u32 = 100;
 
 /// Drives schedules while this node leads.
 pub struct ScheduleDriver {
@@ -78,7 +80,7 @@ async fn run_timer(ports: Arc<Ports>, schedule: Arc<Schedule>) {
 async fn record_next_run(ports: &Ports, schedule: &Schedule, timetable: &Timetable) -> Result<(), StepError> {
     let (date, skip_reason) = loop {
         let now = ports.clock.moment().date;
-        match timetable.due(schedule.cursor, now, schedule.definition.catch_up) {
+        match schedule.due(timetable, now) {
             Due::Later(date) => tokio::time::sleep(date.since(now).min(MAX_SLEEP)).await,
             Due::Now(date) => break (date, must_skip(ports, schedule).await?.then_some(SkipReason::Overlap)),
             Due::Missed(date) => break (date, Some(SkipReason::Missed)),
@@ -92,20 +94,37 @@ async fn record_next_run(ports: &Ports, schedule: &Schedule, timetable: &Timetab
     ports.propose(Command::Schedule(command)).await
 }
 
-/// Whether runs may not overlap, and the last message is open.
+/// Whether runs may not overlap, and one is open.
 async fn must_skip(ports: &Ports, schedule: &Schedule) -> Result<bool, StoreError> {
-    let Some(run) = schedule.last_run.filter(|_| schedule.definition.overlap == Overlap::Skip) else {
+    if schedule.definition.overlap == Overlap::Allow {
         return Ok(false);
-    };
-    let summaries = ports.queue.statuses(&[run.message], Consistency::Linearizable, ports.deadline()).await?;
-    Ok(summaries.iter().flatten().any(|summary| summary.status.is_open()))
+    }
+
+    // This read also makes the node catch up, for the list.
+    if let Some(run) = schedule.last_run {
+        let summaries =
+            ports.queue.statuses(&[run.message], Consistency::Linearizable, ports.deadline()).await?;
+        if summaries.iter().flatten().any(|summary| summary.status.is_open()) {
+            return Ok(true);
+        }
+    }
+
+    // An earlier run can be open after a manual run, a replay, or a change of the schedule.
+    let recent = ports.store.list(&schedule.run_filter(), None, OVERLAP_WINDOW).await?;
+    let open = recent.items.iter().filter(|record| record.status.is_open());
+    Ok(open.filter_map(|record| record.message.schedule()).any(|run| run.name == schedule.name))
 }
 
 async fn send(ports: Arc<Ports>, firing: Arc<Firing>, dead: UnboundedSender<DeadLetterEvent>) {
     let target = &firing.definition.message.target;
     let store = || async {
-        let message = firing.to_message(ports.clock.now(), ports.max_age(target));
-        Ok(ports.send(message, AcceptMode::DeadLetterIfFull, ports.deadline()).await?)
+        let mut message = firing.to_message(ports.clock.moment(), ports.max_age(target));
+        ports.registry.borrow().apply_ordering(&mut message);
+
+        // Later messages of its key would pass a dead letter `backlog_full`.
+        let is_strict = message.extras.as_ref().is_some_and(|extras| extras.strict);
+        let mode = if is_strict { AcceptMode::Always } else { AcceptMode::DeadLetterIfFull };
+        Ok(ports.send(message, mode, ports.deadline()).await?)
     };
     hub_failpoint::hit("schedule_fired");
     match retry("send the message of a schedule", store).await {

@@ -124,6 +124,53 @@ async fn a_run_is_skipped_only_while_the_last_message_is_open() {
 }
 
 #[tokio::test]
+async fn an_open_run_counts_after_a_manual_run_has_ended_and_after_the_schedule_is_made_anew() {
+    let fixture = Fixture::start(BacklogLimits::NONE).await;
+    let skipping = || Definition { overlap: Overlap::Skip, ..hourly() };
+    fixture.put(skipping());
+    fixture.pass(HOUR + HOUR / 2).await;
+    fixture.pass(HOUR / 4).await;
+    fixture.change(ScheduleChange::Run);
+    fixture.pass(Duration::ZERO).await;
+    let manual = fixture.0.messages().await[1].message.id;
+    fixture.0.embedded.store.cancel(manual, fixture.0.embedded.deadline()).await.unwrap();
+
+    fixture.pass(HOUR).await;
+    fixture.change(ScheduleChange::Delete);
+    fixture.put(skipping());
+    fixture.pass(HOUR).await;
+
+    assert_eq!(fixture.runs().await, ["2027-01-14T09:00:00+00:00", "2027-01-14T09:45:00+00:00"]);
+}
+
+#[tokio::test]
+async fn a_missed_run_does_not_take_the_place_of_one_that_is_on_time() {
+    let both = ["2027-01-14T14:00:00+00:00", "2027-01-14T15:00:00+00:00"];
+    for (overlap, expected) in [(Overlap::Allow, &both[..]), (Overlap::Skip, &both[1..])] {
+        let fixture = Fixture::start(BacklogLimits::NONE).await;
+        fixture.put(Definition { overlap, ..hourly() });
+        fixture.pass(7 * HOUR + Duration::from_secs(20)).await;
+
+        let mut runs = fixture.runs().await;
+        runs.sort();
+        assert_eq!(runs, expected);
+    }
+}
+
+#[tokio::test]
+async fn the_ttl_of_a_late_run_counts_from_when_it_was_due() {
+    for (late_s, left_s) in [(0, Some(600)), (420, Some(180)), (600, None)] {
+        let fixture = Fixture::start(BacklogLimits::NONE).await;
+        fixture.put(Definition { message: Template { ttl_s: Some(600), ..hourly().message }, ..hourly() });
+        fixture.pass(HOUR + Duration::from_secs(late_s)).await;
+
+        let now = fixture.0.ports.clock.now();
+        let run = fixture.0.messages().await.pop();
+        assert_eq!(run.map(|run| run.message.expires_at.unwrap().since(now).as_secs()), left_s);
+    }
+}
+
+#[tokio::test]
 async fn a_new_leader_sends_a_recorded_firing_once_even_if_its_schedule_is_deleted() {
     let fixture = Fixture::start(BacklogLimits::NONE).await;
     let log = &fixture.0.embedded.log;
