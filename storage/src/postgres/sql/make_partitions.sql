@@ -43,6 +43,9 @@ BEGIN
                 EXECUTE format('CREATE TABLE %I (LIKE %I INCLUDING ALL)', child, parent);
                 IF parent = 'messages' THEN
                     EXECUTE format('ALTER TABLE %I SET (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.05)', child);
+                    -- Once a vacuum has found a table empty, all its indexes cost the same to the planner, and it takes the newest.
+                    -- With any other than the primary key, each lookup by id would read that whole index.
+                    EXECUTE format('ALTER TABLE %I DROP CONSTRAINT %I, ADD PRIMARY KEY (id)', child, child || '_pkey');
                 END IF;
                 EXECUTE format('ALTER TABLE %I ATTACH PARTITION %I FOR VALUES FROM (%L) TO (%L)', parent, child, start, bound);
                 made := made + 1;
