@@ -9,6 +9,22 @@ CREATE TABLE markers (
     complete_until timestamptz NOT NULL
 ) WITH (fillfactor = 20);
 
+-- The ordering keys that wait for a message which is no longer open. They get no new head.
+CREATE TABLE key_locks (
+    id           uuid             PRIMARY KEY,
+    target       text COLLATE "C" NOT NULL,
+    ordering_key text COLLATE "C" NOT NULL,
+    -- The attempt whose holder may still be at work after a late ack; null for a strict dead letter, which counts in `backlog`.
+    attempt      integer,
+    bytes        integer          NOT NULL,
+    locked_at    timestamptz      NOT NULL,
+    -- The end of that attempt's lease, or the dead letter's expiry.
+    expires_at   timestamptz
+);
+CREATE INDEX key_locks_key ON key_locks (target, ordering_key);
+CREATE INDEX key_locks_end ON key_locks (expires_at) WHERE expires_at IS NOT NULL;
+CREATE TRIGGER key_locks_mark_delete AFTER DELETE ON key_locks FOR EACH ROW EXECUTE FUNCTION hub_mark_key();
+
 -- Rewrites one partition whose days ended before `before`, if it holds a few rows in much space. Returns its name.
 -- The rewrite blocks the other sessions, so the caller sets a short statement_timeout. The count before it takes no such lock, but
 -- reads the same index: until the partition is vacuumed, the timeout strikes there.
@@ -69,5 +85,6 @@ BEGIN
         JOIN pg_roles r ON r.oid = a.grantee WHERE c.oid = 'messages'::regclass AND a.privilege_type = 'INSERT'
     LOOP
         EXECUTE format('GRANT SELECT, INSERT, UPDATE ON markers TO %I', writer);
+        EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON key_locks TO %I', writer);
     END LOOP;
 END $$;

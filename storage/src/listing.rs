@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, Filter, MAX_PAGE_BYTES, Page, Record, Status};
-use hub_core::time::Timestamp;
+use hub_core::message::{Cursor, Filter, ListOrder, MAX_PAGE_BYTES, Page, Record, Status};
 use uuid::Uuid;
 
 /// Maximum number of rows read by one statement.
@@ -57,18 +56,12 @@ pub(crate) fn plan_scans(filter: &Filter) -> Vec<IndexScan> {
     vec![one]
 }
 
-/// The smallest id that can be created at or after a time.
-fn first_id_at(time: Timestamp) -> MessageId {
-    let millis = u128::try_from(time.as_millis().max(0)).unwrap_or(0).min((1 << 48) - 1);
-    MessageId(Uuid::from_u128(millis << 80))
-}
-
 /// The state of a scan.
 pub(crate) struct ScanState {
-    /// The scan continues with ids below this one.
-    pub(crate) from: Option<MessageId>,
-    /// No id below this one can match the filter.
-    pub(crate) until: Option<MessageId>,
+    /// The ids that are left to scan lie between these, exclusively.
+    pub(crate) above: MessageId,
+    pub(crate) below: MessageId,
+    order: ListOrder,
     /// Number of rows for the next statement to read.
     pub(crate) batch_size: u32,
     wanted: usize,
@@ -85,27 +78,46 @@ pub(crate) struct ScanResult {
 
 impl ScanState {
     pub(crate) fn new(filter: &Filter, after: Option<Cursor>, limit: u32) -> Self {
-        let mut from = after.map(|cursor| cursor.0);
-        if let Some(before) = filter.created_before {
-            let end = first_id_at(before.plus(MAX_ID_TIME_SKEW));
-            from = Some(from.map_or(end, |from| from.min(end)));
-        }
-        Self {
-            from,
-            until: filter.created_after.map(|after| first_id_at(after.minus(MAX_ID_TIME_SKEW))),
+        let above = filter.created_after.map(|after| MessageId::first_at(after.minus(MAX_ID_TIME_SKEW)));
+        let below = filter.created_before.map(|before| MessageId::first_at(before.plus(MAX_ID_TIME_SKEW)));
+        let mut state = Self {
+            above: above.unwrap_or(MessageId(Uuid::nil())),
+            below: below.unwrap_or(MessageId::MAX),
+            order: filter.order,
             batch_size: limit.saturating_add(1).clamp(64, MAX_BATCH_ROWS),
             wanted: usize::try_from(limit).unwrap_or(usize::MAX).saturating_add(1),
             scanned: 0,
             hits: Vec::new(),
+        };
+
+        if let Some(Cursor(id)) = after {
+            state.advance_past(id);
+        }
+        state
+    }
+
+    /// The direction for `ORDER BY`.
+    pub(crate) const fn direction(&self) -> &'static str {
+        match self.order {
+            ListOrder::NewestFirst => " DESC",
+            ListOrder::OldestFirst => " ASC",
         }
     }
 
-    /// Processes the rows of a statement: ids in descending order from `from`, each with whether it matches the filter.
+    fn advance_past(&mut self, id: MessageId) {
+        match self.order {
+            ListOrder::NewestFirst => self.below = self.below.min(id),
+            ListOrder::OldestFirst => self.above = self.above.max(id),
+        }
+    }
+
+    /// Processes the rows of a statement: the next ids, each with whether it matches the filter.
     /// Returns the result once the scan is finished.
     pub(crate) fn step(&mut self, rows: Vec<(MessageId, bool)>) -> Option<ScanResult> {
         let count = u32::try_from(rows.len()).unwrap_or(u32::MAX);
+        let last = rows.last().map(|(id, _)| *id);
         for (id, hit) in rows {
-            self.from = Some(id);
+            self.advance_past(id);
             if hit {
                 self.hits.push(id);
             }
@@ -118,7 +130,7 @@ impl ScanState {
         }
         self.scanned = self.scanned.saturating_add(count);
         self.batch_size = MAX_BATCH_ROWS;
-        (self.scanned >= MAX_SCANNED_ROWS).then(|| self.finish(self.from))
+        (self.scanned >= MAX_SCANNED_ROWS).then(|| self.finish(last))
     }
 
     fn finish(&mut self, stopped_at: Option<MessageId>) -> ScanResult {
@@ -126,7 +138,7 @@ impl ScanState {
     }
 }
 
-/// The ids for a page, newest first, and where the scans stopped.
+/// The ids for a page, in order, and where the scans stopped.
 pub(crate) struct PageCandidates {
     ids: Vec<MessageId>,
     frontier: Option<MessageId>,
@@ -135,12 +147,15 @@ pub(crate) struct PageCandidates {
 
 impl PageCandidates {
     /// Combines the results of the scans; at most `limit` ids go on the page.
-    pub(crate) fn merge(found: Vec<ScanResult>, limit: u32) -> Self {
-        let frontier = found.iter().map(|found| found.stopped_at).max().flatten();
+    pub(crate) fn merge(found: Vec<ScanResult>, order: ListOrder, limit: u32) -> Self {
+        let frontier = found
+            .iter()
+            .filter_map(|found| found.stopped_at)
+            .min_by(|one, other| order.compare(*one, *other));
         let mut ids: Vec<MessageId> = found.into_iter().flat_map(|found| found.hits).collect();
-        // Another scan may have missed ids below the frontier.
-        ids.retain(|id| frontier.is_none_or(|frontier| *id >= frontier));
-        ids.sort_unstable_by_key(|id| std::cmp::Reverse(*id));
+        // Another scan may have missed ids beyond the frontier.
+        ids.retain(|id| frontier.is_none_or(|frontier| order.compare(*id, frontier).is_le()));
+        ids.sort_unstable_by(|one, other| order.compare(*one, *other));
         ids.dedup();
         Self { ids, frontier, limit: usize::try_from(limit).unwrap_or(usize::MAX) }
     }

@@ -11,7 +11,9 @@ use super::{
 use crate::breaker;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
-use crate::registry::{BodyFormat, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat};
+use crate::registry::{
+    BodyFormat, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat, KeyOrdering,
+};
 use crate::time::Timestamp;
 
 /// What a service registers with. The API checks it, and `apply` checks it again.
@@ -81,6 +83,7 @@ impl Registration {
     #[must_use]
     pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
         let needs = [
+            (self.delivery.ordering == KeyOrdering::Strict, Formats::V0_4, "/delivery/ordering"),
             (self.delivery.mode != DeliveryMode::Push, Formats::V0_3, "/delivery/mode"),
             (self.delivery.body != BodyFormat::Envelope, Formats::V0_3, "/delivery/body"),
             (self.label.is_some(), Formats::V0_3, "/label"),

@@ -13,6 +13,7 @@ mod job_command;
 mod jobs;
 mod machine;
 mod members;
+mod ordering;
 mod pauses;
 mod recovery;
 mod reply;

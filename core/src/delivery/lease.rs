@@ -12,6 +12,9 @@ use crate::time::Timestamp;
 /// The longest time that a deferral or an extension can ask for at once.
 pub const MAX_LEASE: Duration = Duration::from_secs(12 * 3600);
 
+/// After an outage or a restore, the holder of a lease has this long to extend it.
+pub const LEASE_GRACE_PERIOD: Duration = Duration::from_secs(10);
+
 /// The error message of a message whose consumer let its lease expire.
 pub const LEASE_EXPIRED_ERROR: &str = "the consumer's lease expired without an ack";
 
@@ -20,11 +23,19 @@ pub const LEASE_EXPIRED_ERROR: &str = "the consumer's lease expired without an a
 pub struct Ack {
     /// The message.
     pub message: MessageId,
+    /// The attempt that did the work, if the consumer names it. Needs the formats of version 0.4.
+    pub attempt: Option<u32>,
     /// The response of the attempt.
     pub reply: Option<Arc<str>>,
 }
 
 impl Ack {
+    /// Whether it comes from an earlier attempt than `current`, whose holder may then still be at work.
+    #[must_use]
+    pub fn is_late(&self, current: u32) -> bool {
+        self.attempt.is_some_and(|attempt| attempt < current)
+    }
+
     /// The row of the attempt that it ends.
     #[must_use]
     pub fn into_attempt(self, number: u32, started_at: Timestamp, now: Timestamp) -> Attempt {

@@ -8,7 +8,8 @@ mod retry;
 
 pub use admission::{Admission, may_call};
 pub use attempt::{Claim, SettleOutcome, Settlement};
-pub use lease::{Ack, ConsumerLease, LEASE_EXPIRED_ERROR, LeaseRefusal, MAX_LEASE, Nack};
+pub use lease::{Ack, ConsumerLease, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD, LeaseRefusal, MAX_LEASE, Nack};
+pub(crate) use outcome::refuses_content;
 pub use outcome::{
     AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Deferral, Evidence, Outcome, Recurrence,
     TargetResponse, TransportError, UnknownReason, status_error_message,

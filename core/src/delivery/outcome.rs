@@ -358,7 +358,7 @@ impl AttemptResult {
         Self::from_class(class, describe(response), policy, (retries_done, max_retries), now, random_below)
     }
 
-    /// Reads a 202 with the header `Hub-Defer`. If the hub cannot grant the lease, the message is tried again: if it counted as
+    /// Reads a 2xx with the header `Hub-Defer`. If the hub cannot grant the lease, the message is tried again: if it counted as
     /// delivered, it would be lost when the work fails. The other arguments are those of [`Self::from_response`].
     pub fn from_deferral(
         deferral: Deferral,
@@ -369,7 +369,7 @@ impl AttemptResult {
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
         let failed = ResponseClass::retry(AttemptOutcome::Failed, Evidence::Success, None);
-        let error = |why: &str| Some(format!("the target answered 202 with `Hub-Defer`, which {why}").into());
+        let error = |why: &str| Some(format!("the target answered with `Hub-Defer`, which {why}").into());
         let (class, error) = match deferral {
             Deferral::Lease(lease) => {
                 let final_outcome = Some(Outcome::Deferred { until: now.plus(lease) });
@@ -475,6 +475,11 @@ impl ResponseClass {
     }
 }
 
+/// Whether this status says that the target does not take the content of a message.
+pub(crate) const fn refuses_content(status: u16) -> bool {
+    matches!(status, 400 | 413 | 415 | 422)
+}
+
 fn classify(response: &TargetResponse, policy: &RetryPolicy) -> ResponseClass {
     use AttemptOutcome as A;
     let (status, retry_after) = match response {
@@ -499,8 +504,8 @@ fn classify(response: &TargetResponse, policy: &RetryPolicy) -> ResponseClass {
         429 => ResponseClass::retry(A::Failed, Evidence::Throttle, retry_after),
         503 if retry_after.is_some() => ResponseClass::retry(A::Failed, Evidence::Throttle, retry_after),
         410 if !is_listed => ResponseClass::terminal(Outcome::Gone),
-        // The target has refused the content, and a retry would send the same content again.
-        400 | 413 | 415 | 422 if !is_listed => {
+        // A retry would send the same content again.
+        _ if refuses_content(status) && !is_listed => {
             ResponseClass::terminal(Outcome::DeadLetter(DeadReason::Rejected))
         }
         401 if !policy.never_on.contains(&status) => ResponseClass {

@@ -19,6 +19,8 @@ pub enum Exclusion {
     Expired,
     /// A saga has sent it.
     Saga,
+    /// A saga waits for it.
+    SagaStep,
     /// It has an ordering key.
     Ordered,
     /// An earlier resend has made it.
@@ -31,10 +33,15 @@ impl Exclusion {
     /// Why the job must not take this message `now`, if it must not.
     #[must_use]
     pub fn find(spec: &JobSpec, record: &Record, now: Timestamp) -> Option<Self> {
-        if spec.action != Action::Resend {
-            return None;
-        }
         let message = &record.message;
+        match spec.action {
+            Action::Replay | Action::Discard => return None,
+            Action::Cancel => {
+                return (message.saga().is_some() && spec.selector.ids.is_empty()).then_some(Self::SagaStep);
+            }
+            Action::Resend => {}
+        }
+
         let takes_publications = spec.selector.target.is_none() && record.status == Status::Delivered;
         if hold::is_unreleased(record.error_message.as_deref()) {
             Some(Self::Unreleased)
@@ -60,7 +67,7 @@ impl Exclusion {
         match self {
             Self::Unreleased => "unreleased",
             Self::Expired => "expired",
-            Self::Saga => "saga",
+            Self::Saga | Self::SagaStep => "saga",
             Self::Ordered => "ordered",
             Self::Resent => "resent",
             Self::TopicCopy => "topic_copy",
@@ -74,7 +81,8 @@ impl Exclusion {
             Self::Unreleased => "never released by the sender or the transaction",
             Self::Expired => "past the expiry that the sender has set",
             Self::Saga => "part of a saga, which would not know the new message",
-            Self::Ordered => "ordered by a key, which a job would mix up; resend by id, the oldest first",
+            Self::SagaStep => "part of a saga, which waits for it; abort the saga, or cancel by id",
+            Self::Ordered => "ordered by a key, so it would arrive after newer ones; resend by id",
             Self::Resent => "made by an earlier resend",
             Self::TopicCopy => "copied from a publication, which is resent itself",
         }
@@ -92,13 +100,32 @@ mod tests {
 
     use super::super::record::tests::{dead, order};
     use super::*;
-    use crate::message::Extras;
+    use crate::id::SagaId;
+    use crate::message::{Extras, SagaExtras};
+    use crate::origin::{SagaOrigin, SagaPhase};
 
     fn exclusion(status: Status, change: impl FnOnce(&mut JobSpec, &mut Record)) -> Option<Exclusion> {
         let mut spec = order(Action::Resend);
         let mut record = Record { status, ..dead(1, 5_000) };
         change(&mut spec, &mut record);
         Exclusion::find(&spec, &record, spec.started_at)
+    }
+
+    #[test]
+    fn the_message_of_a_saga_is_cancelled_only_by_its_id() {
+        let mut spec = order(Action::Cancel);
+        let mut record = Record { status: Status::Pending, ..dead(1, 5_000) };
+        let origin = SagaOrigin {
+            id: SagaId(record.message.id.0),
+            step: "pay".parse().unwrap(),
+            phase: SagaPhase::Compensation,
+        };
+        let saga = Some(SagaExtras { origin, replies: "{}".to_owned() });
+        record.message.extras = Some(Arc::new(Extras { saga, ..Extras::default() }));
+        assert_eq!(Exclusion::find(&spec, &record, spec.started_at), Some(Exclusion::SagaStep));
+
+        spec.selector.ids = [record.message.id].into();
+        assert_eq!(Exclusion::find(&spec, &record, spec.started_at), None);
     }
 
     #[test]

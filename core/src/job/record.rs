@@ -86,10 +86,18 @@ impl JobItem {
 /// Where the next page begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCursor {
-    /// The position of the state that it is at, among the states that the job goes through.
+    /// The position of the state that it is at, among the states that the job goes through; or one of the lists below.
     pub list: u8,
-    /// The page begins below this id, or at the newest message if `None`.
+    /// The page follows this id, or is the first of its list if `None`.
     pub after: Option<MessageId>,
+}
+
+/// The lists of a job that sends messages with ordering keys again. They need the formats of version 0.4.
+impl JobCursor {
+    /// The dead letters that block their keys. They go first: the others may wait for a backlog that only these can drain.
+    pub const DEAD_HEADS: Self = Self { list: 100, after: None };
+    /// All other messages, in the order in which they were accepted.
+    pub const IN_ORDER: Self = Self { list: 101, after: None };
 }
 
 /// The targets that a job has passed over because their backlogs were full, each with its own cursor, or `None` once it is done.

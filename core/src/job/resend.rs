@@ -15,8 +15,8 @@ use crate::time::Timestamp;
 /// The caller that the idempotency keys of these messages belong to.
 const CALLER: &str = "message-hub/jobs";
 
-/// The new message. It keeps priority, retries, ordering key, and the times that have not come yet. Its key makes the store accept
-/// it only once for each job. [`Draft::check`] explains `entry`.
+/// The new message. It keeps priority, retries, ordering key, schedule, and the times that have not come yet. Its key makes the
+/// store accept it only once for each job. [`Draft::check`] explains `entry`.
 ///
 /// # Errors
 /// The old message breaks a rule that did not exist when it was sent.
@@ -69,7 +69,10 @@ pub fn resend_message(
         key,
         fingerprint: Fingerprint(*message.id.0.as_bytes()),
     });
-    Ok(NewMessage { idempotency, ..Draft::from(input).check(&limits, entry, None)? })
+
+    let mut new = NewMessage { idempotency, ..Draft::from(input).check(&limits, entry, None)? };
+    new.inherit_from(message);
+    Ok(new)
 }
 
 #[cfg(test)]

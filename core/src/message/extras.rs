@@ -1,5 +1,4 @@
-//! What a message carries for features above the stores. A store keeps it as one JSON text. Only the byte limit on
-//! history acts on it.
+//! What only some messages carry. A store keeps it as one JSON text.
 
 use std::sync::Arc;
 
@@ -28,6 +27,12 @@ pub struct Extras {
     /// The run, if a schedule has sent the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleOrigin>,
+    /// Whether it stays the head of its ordering key as a dead letter. Needs the formats of version 0.4.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
+    /// The dead letter that the store discards when it accepts this message. Needs the formats of version 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<MessageId>,
 }
 
 /// What the message of a saga carries.

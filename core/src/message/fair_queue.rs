@@ -18,11 +18,13 @@ use crate::time::Timestamp;
 const MIN_HEAD_WAIT: Duration = Duration::from_millis(50);
 /// How long a queue without new messages is assumed to be unchanged, and how long senders without a queue are remembered.
 const STATS_TTL: Duration = Duration::from_secs(10);
+/// A light sender has less than this fraction of a stalled backlog.
+const SMALL_SHARE_DIVISOR: u64 = 4;
 
 /// The messages that wait for a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueStats {
-    /// When the first one became due.
+    /// When the first one became or becomes due; [`Timestamp::MAX`] if all are behind the heads of ordering keys.
     pub head_due_at: Timestamp,
     /// How many there are.
     pub waiting: u64,
@@ -44,6 +46,27 @@ struct TargetQueue {
     dirty: bool,
     /// The position of each sender's last message, in microseconds since the Unix epoch.
     last_by_sender: HashMap<ServiceName, i64>,
+    /// About how many of the waiting messages each sender has sent.
+    shares: HashMap<ServiceName, u64>,
+    /// Whether messages wait, but none is due. There is no queue then, so only `shares` tells light senders from heavy ones.
+    is_stalled: bool,
+}
+
+impl TargetQueue {
+    fn update_shares(&mut self, stats: Option<QueueStats>, now: Timestamp) {
+        let waiting = stats.map_or(0, |stats| stats.waiting);
+        let known: u64 = self.shares.values().sum();
+        self.is_stalled = stats.is_some_and(|stats| stats.head_due_at > now) && known >= waiting / 2;
+
+        if known > waiting {
+            self.shares.values_mut().for_each(|share| *share = share.saturating_mul(waiting) / known);
+            self.shares.retain(|_, share| *share > 0);
+        }
+    }
+
+    fn has_small_share(&self, sender: &ServiceName) -> bool {
+        self.shares.get(sender).unwrap_or(&0) * SMALL_SHARE_DIVISOR < self.shares.values().sum()
+    }
 }
 
 /// A queue in virtual time, in microseconds.
@@ -75,6 +98,8 @@ impl FairQueue {
     /// Notes how long the queue of a target is; `None` if nothing waits for it.
     pub fn update_stats(&mut self, name: &ServiceName, queue: Option<QueueStats>, now: Timestamp) {
         let Some(target) = self.targets.get_mut(name) else { return };
+        target.update_shares(queue, now);
+
         let queue = queue
             .filter(|queue| queue.head_due_at >= self.since && now.since(queue.head_due_at) >= MIN_HEAD_WAIT);
         let oldest = queue.map_or_else(|| now.minus(STATS_TTL), |queue| queue.head_due_at);
@@ -82,7 +107,7 @@ impl FairQueue {
         let end = target.last_by_sender.values().copied().max();
         target.queue = queue.zip(end).map(|(queue, end)| VirtualQueue::new(queue, end));
         (target.measured_at, target.dirty) = (now, false);
-        if target.last_by_sender.is_empty() {
+        if target.last_by_sender.is_empty() && target.shares.is_empty() {
             self.targets.remove(name);
         }
     }
@@ -100,8 +125,12 @@ impl FairQueue {
             measured_at: now,
             dirty: true,
             last_by_sender: HashMap::new(),
+            shares: HashMap::new(),
+            is_stalled: false,
         });
         target.dirty = true;
+        *target.shares.entry(sender.clone()).or_default() += 1;
+
         let end = micros(now);
         let last = target.last_by_sender.get(sender).copied();
         let has_others = target.last_by_sender.len() > usize::from(last.is_some());
@@ -118,7 +147,7 @@ impl FairQueue {
     #[must_use]
     pub fn is_light_sender(&self, target: &ServiceName, sender: &ServiceName) -> bool {
         let Some(target) = self.targets.get(target) else { return false };
-        let Some(queue) = target.queue else { return false };
+        let Some(queue) = target.queue else { return target.is_stalled && target.has_small_share(sender) };
         target.last_by_sender.get(sender).is_none_or(|last| *last < queue.middle)
     }
 }
@@ -193,6 +222,25 @@ mod tests {
             }
         }
         outcomes
+    }
+
+    #[test]
+    fn a_blocked_key_leaves_other_senders_their_room() {
+        let [target, heavy, light]: [ServiceName; 3] =
+            ["ledger", "import", "shop"].map(|name| name.parse().unwrap());
+        let mut queue = FairQueue::new(at(0));
+        for sender in [&heavy; 98].into_iter().chain([&light; 2]) {
+            queue.virtual_time(&target, sender, at(1));
+        }
+
+        queue.update_stats(
+            &target,
+            Some(QueueStats { head_due_at: Timestamp::MAX, waiting: 99 }),
+            at(3_600_000),
+        );
+
+        assert!(queue.is_light_sender(&target, &light));
+        assert!(!queue.is_light_sender(&target, &heavy));
     }
 
     #[test]

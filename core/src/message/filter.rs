@@ -1,5 +1,6 @@
 //! The filter of a list of messages, and its pages.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -9,7 +10,7 @@ use crate::delivery::DeadReason;
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 
-/// Conditions that must all hold. Lists show the newest messages first.
+/// Conditions that must all hold, and the order of the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// In this state.
@@ -32,9 +33,32 @@ pub struct Filter {
     pub dead_reason: Option<DeadReason>,
     /// With exactly this error when it ended; empty for messages that ended without one. Not for open messages.
     pub error: Option<Arc<str>>,
+    /// Which messages come first.
+    pub order: ListOrder,
 }
 
-/// Where a page ended: the next one holds ids below this one (keyset paging).
+/// The order of a list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ListOrder {
+    /// By descending id.
+    #[default]
+    NewestFirst,
+    /// By ascending id.
+    OldestFirst,
+}
+
+impl ListOrder {
+    /// `Less` if `one` comes first.
+    #[must_use]
+    pub fn compare(self, one: MessageId, other: MessageId) -> Ordering {
+        match self {
+            Self::NewestFirst => other.cmp(&one),
+            Self::OldestFirst => one.cmp(&other),
+        }
+    }
+}
+
+/// Where a page ended: the next one holds the ids that follow this one (keyset paging).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor(pub MessageId);
 

@@ -1,6 +1,7 @@
 //! Messages: what a sender gives, what the hub keeps, and how a message moves between its states.
 
 mod aging;
+mod blocked_key;
 mod dead_letter_budget;
 mod dead_letter_group;
 mod derived_id;
@@ -16,6 +17,7 @@ mod summary;
 mod template;
 
 pub use aging::{AGING_INTERVAL, PriorityRange, priority_ranges};
+pub use blocked_key::{BlockCause, BlockedKey, BlockedKeyCount};
 pub use dead_letter_budget::DeadLetterBudget;
 pub use dead_letter_group::{DeadGroup, DeadGroups};
 pub(crate) use derived_id::hash_parts;
@@ -23,7 +25,7 @@ pub use derived_id::{derived_id, late_due_time};
 pub use draft::{Draft, is_ordering_key};
 pub use extras::{Extras, SagaExtras};
 pub use fair_queue::{FairQueue, QueueStats};
-pub use filter::{Cursor, Filter, MAX_PAGE_BYTES, Page};
+pub use filter::{Cursor, Filter, ListOrder, MAX_PAGE_BYTES, Page};
 pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use new_message::{Fingerprint, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 pub use record::{Attempt, ClaimHolder, Message, Record};

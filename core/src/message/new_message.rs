@@ -74,7 +74,7 @@ pub struct NewMessage {
     pub hold: Option<HoldKind>,
     /// Messages with the same target and key are delivered one at a time, in order.
     pub ordering_key: Option<Arc<str>>,
-    /// What it carries for features above the stores.
+    /// What only some messages carry.
     pub extras: Option<Arc<Extras>>,
 }
 
@@ -97,6 +97,42 @@ impl NewMessage {
     #[must_use]
     pub const fn needs_v0_3(&self) -> bool {
         self.ordering_key.is_some() || self.extras.is_some()
+    }
+
+    /// Its extras, which are added if it has none.
+    pub fn extras_mut(&mut self) -> &mut Extras {
+        Arc::make_mut(self.extras.get_or_insert_default())
+    }
+
+    /// Keeps later messages of its ordering key from passing it, if it has one. It never gets too old, so it can only become a
+    /// dead letter as the head of its key.
+    pub fn make_strict(&mut self) {
+        if self.ordering_key.is_some() {
+            self.extras_mut().strict = true;
+            self.too_old_at = Timestamp::MAX;
+        }
+    }
+
+    /// Takes over from the message that it sends again what a sender cannot set: the run of its schedule.
+    pub fn inherit_from(&mut self, original: &Message) {
+        if let Some(run) = original.schedule() {
+            self.extras_mut().schedule = Some(run.clone());
+        }
+    }
+
+    /// The dead letter that it replaces.
+    #[must_use]
+    pub fn replaces(&self) -> Option<MessageId> {
+        self.extras.as_ref()?.replaces
+    }
+
+    /// Whether a full backlog takes it, too: a replacement may be what lets the backlog drain, and the publication of a strict
+    /// copy is accepted already.
+    #[must_use]
+    pub fn ignores_backlog_limits(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| {
+            extras.replaces.is_some() || (extras.strict && extras.publication_id.is_some())
+        })
     }
 
     /// The transaction that decides about it.

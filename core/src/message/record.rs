@@ -53,6 +53,12 @@ impl Message {
         self.extras.as_ref().is_some_and(|extras| extras.keep_reply)
     }
 
+    /// Whether it stays the head of its ordering key as a dead letter.
+    #[must_use]
+    pub fn is_strict(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.strict)
+    }
+
     /// Where it counts in the statistics.
     #[must_use]
     pub fn flow(&self) -> Flow {
@@ -106,6 +112,12 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether it is a strict dead letter, which blocks its ordering key until it expires.
+    #[must_use]
+    pub fn is_dead_head(&self) -> bool {
+        self.status == Status::DeadLetter && self.message.is_strict()
+    }
+
     /// Whether it waits until an earlier message with its ordering key has ended.
     #[must_use]
     pub fn is_behind(&self) -> bool {

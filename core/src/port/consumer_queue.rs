@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 
-use super::{Claimed, Consistency, StoreError};
+use super::{AcceptRefusal, Claimed, Consistency, StoreError};
 use crate::delivery::{Ack, Settlement};
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Cursor, Page, Status, Summary};
+use crate::message::{BlockedKey, BlockedKeyCount, Cursor, Page, Status, Summary};
 
 /// A request for leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +55,19 @@ pub trait ConsumerQueue: Send + Sync + 'static {
     /// The write is never repeated: after an unknown outcome, the leases just expire.
     async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
+    /// Like [`Self::take`], but only for messages whose expired leases have used up their retries: their own limit, or else
+    /// `max_retries`. Ignores `max_bytes`, and may leave the work to the leader.
+    async fn take_exhausted(
+        &self,
+        take: Take,
+        max_retries: u32,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError>;
+
     /// Ends open messages as delivered that were claimed at least once, whoever holds them now. The row of the attempt is
     /// [`Ack::into_attempt`]: that of the running attempt or, without a claim, a new one. Returns one outcome for each, in order.
+    ///
+    /// After a [late](Ack::is_late) ack, the ordering key waits for an ack that is not, or for the end of the current lease.
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError>;
 
     /// Settles leases, as [`DeliveryQueue::settle`](super::DeliveryQueue::settle) does claims.
@@ -86,6 +97,20 @@ pub trait ConsumerQueue: Send + Sync + 'static {
         after: Option<Cursor>,
         limit: u32,
     ) -> Result<Page, StoreError>;
+
+    /// The blocked ordering keys of a target, longest first; may lag.
+    async fn blocked_keys(&self, target: &ServiceName, limit: u32) -> Result<Vec<BlockedKey>, StoreError>;
+
+    /// The targets that have blocked ordering keys; may lag.
+    async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError>;
+
+    /// The refusal that a message of this size would get because the target's backlog is full; may lag. Cheap enough for every send.
+    async fn backlog_refusal(
+        &self,
+        target: &ServiceName,
+        bytes: u64,
+        deadline: Instant,
+    ) -> Result<Option<AcceptRefusal>, StoreError>;
 
     /// Sets the listener. Only the first call counts.
     fn listen(&self, listener: Arc<dyn StoreListener>);

@@ -5,7 +5,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 
 use super::{ReadError, StoreError};
-use crate::control::{Marker, State};
+use crate::control::{Formats, Marker, State};
 use crate::time::Timestamp;
 
 /// What a database says about a marker.
@@ -41,6 +41,9 @@ pub trait MarkerStore: Send + Sync + 'static {
 /// Gives a store the control state.
 #[async_trait]
 pub trait ControlReader: Send + Sync + 'static {
+    /// The formats that the cluster writes, as far as this node knows.
+    fn formats(&self) -> Formats;
+
     /// A state with every marker that was recorded before the call.
     async fn read(&self, deadline: Instant) -> Result<State, ReadError>;
 }

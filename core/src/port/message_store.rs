@@ -98,6 +98,9 @@ pub enum AcceptRefusal {
     /// The store cannot hold one of its texts, for example because the database's encoding lacks a character.
     #[error("the store cannot hold a text of the message")]
     Unstorable,
+    /// The message that it replaces is no dead letter.
+    #[error("the message to replace is no dead letter")]
+    NotReplaceable,
 }
 
 /// A bound of a target's backlog.
@@ -231,7 +234,7 @@ pub enum DeadLetterOutcome {
 /// A target's waiting messages, from counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Open messages: waiting, retrying or being delivered.
+    /// Open messages: waiting, retrying or being delivered. Dead letters that block their ordering keys count, too.
     pub depth: u64,
     /// Bytes of their contents and metadata.
     pub bytes: u64,
@@ -326,7 +329,7 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError>;
 
-    /// A page, newest first, without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind
+    /// A page without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind
     /// writes.
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError>;
 
@@ -342,7 +345,8 @@ pub trait MessageStore: Send + Sync + 'static {
     /// Cancels a message that no node holds a claim on.
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
 
-    /// Sends a dead letter again: same id, attempts kept, `retry_count` reset.
+    /// Sends a dead letter again: same id, attempts kept, `retry_count` reset. It joins the end of its ordering key, unless it
+    /// blocks that key.
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
 
     /// Discards a dead letter.
@@ -391,7 +395,7 @@ pub trait MessageStore: Send + Sync + 'static {
     ) -> Result<Vec<(MessageId, u64)>, StoreError>;
 
     /// Deletes up to `limit` dead letters, beginning with those that were accepted first, and returns how many of each target.
-    /// Done by the node in charge, as for [`Self::sweep`].
+    /// Those that block their ordering keys stay. Done by the node in charge, as for [`Self::sweep`].
     async fn drop_dead_letters(
         &self,
         cutoff: RetentionCutoff,

@@ -104,6 +104,10 @@ pub trait Replicator<C: Command, R: Reply>: Send + Sync + 'static {
 
 /// Sets what only the leader can know, just before an entry is proposed there.
 pub trait Stamper<C>: Send + Sync + 'static {
+    /// A command that must precede all others of this term. Asked before each [`Self::stamp`], and written as an entry of its own.
+    fn first_command(&self, _term: u64) -> Option<Submitted<C>> {
+        None
+    }
     /// Runs on the leader of `term`, in the order of the log; `now` is the time of the entry.
     fn stamp(&self, term: u64, now: Timestamp, proposals: &mut [Submitted<C>]);
     /// Tells that the stamped proposals were certainly not written.

@@ -22,6 +22,8 @@ pub struct HeldMessage {
     pub id: MessageId,
     /// The sending service.
     pub sender: ServiceName,
+    /// Its target and its ordering key, if it has one.
+    pub key: Option<(ServiceName, Arc<str>)>,
     /// Whose decision it waits for.
     pub hold: HoldKind,
     /// When it was accepted.

@@ -11,7 +11,8 @@ pub use address::{AddressPolicy, BlockedAddress};
 pub use assignment::{checker_of, checkers_of};
 pub use health::{CheckKind, Health, HealthCheck, HealthTracker};
 pub use service::{
-    BodyFormat, DeliveryMode, DeliverySettings, Instance, KeyFormat, Pause, PauseCause, Secret, Service,
+    BodyFormat, DeliveryMode, DeliverySettings, Instance, KeyFormat, KeyOrdering, Pause, PauseCause, Secret,
+    Service,
 };
 pub use url::{Host, MAX_URL_LEN, TargetUrl, UrlError};
 pub use validate::{

@@ -59,6 +59,28 @@ impl BodyFormat {
     }
 }
 
+/// What a dead letter does to its ordering key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyOrdering {
+    /// The key goes on without it.
+    #[default]
+    SkipDeadLetters,
+    /// It stays the head of its key.
+    Strict,
+}
+
+impl KeyOrdering {
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::SkipDeadLetters => "skip_dead_letters",
+            Self::Strict => "strict",
+        }
+    }
+}
+
 /// How a service gets its messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -107,6 +129,9 @@ pub struct DeliverySettings {
     /// What the body of a pushed message holds.
     #[serde(default)]
     pub body: BodyFormat,
+    /// What a dead letter does to its ordering key.
+    #[serde(default)]
+    pub ordering: KeyOrdering,
 }
 
 impl DeliverySettings {
@@ -133,6 +158,7 @@ impl Default for DeliverySettings {
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
             body: BodyFormat::Envelope,
+            ordering: KeyOrdering::SkipDeadLetters,
         }
     }
 }
@@ -266,6 +292,12 @@ impl Service {
     #[must_use]
     pub fn is_pushed(&self) -> bool {
         self.delivery.mode == DeliveryMode::Push
+    }
+
+    /// Whether it gets every message of an ordering key, or none after it.
+    #[must_use]
+    pub fn is_strict(&self) -> bool {
+        self.delivery.ordering == KeyOrdering::Strict
     }
 
     /// Whether it is a topic.

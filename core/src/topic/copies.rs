@@ -11,6 +11,7 @@ use crate::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use crate::id::{MessageId, NodeId, ServiceName};
 use crate::message::{Attempt, Extras, Message, NewMessage, Record, derived_id, late_due_time};
 use crate::registry::Service;
+use crate::saga::TARGET_IS_TOPIC_ERROR;
 use crate::time::Timestamp;
 
 /// The response of the attempt that fans a publication out.
@@ -44,6 +45,8 @@ impl<'a> Publication<'a> {
             topic: Some(message.target.clone()),
             publication_id: Some(message.id),
             saga: None,
+            strict: false,
+            replaces: None,
             schedule: message.schedule().cloned(),
         };
         Self {
@@ -83,7 +86,7 @@ impl<'a> Publication<'a> {
             ordering_key,
         } = self.message.clone();
         let max_age = subscriber.max_age().unwrap_or(max_age);
-        NewMessage {
+        let mut copy = NewMessage {
             id: copy_id(self.message.id, created_at, subscriber.name.as_str()),
             sender,
             target: subscriber.name.clone(),
@@ -102,7 +105,12 @@ impl<'a> Publication<'a> {
             hold: None,
             ordering_key,
             extras: Some(Arc::clone(&self.extras)),
+        };
+
+        if subscriber.is_strict() {
+            copy.make_strict();
         }
+        copy
     }
 
     /// The settlement that ends the publication, once `node` has stored all copies.
@@ -134,6 +142,18 @@ impl<'a> Publication<'a> {
             urgent: true,
         }
     }
+}
+
+/// Why a message that was sent to an earlier owner of its topic's name becomes a dead letter; `None` if it is fanned out.
+#[must_use]
+pub fn misdirection(message: &Message, state: &State) -> Option<&'static str> {
+    if message.saga().is_some() {
+        return Some(TARGET_IS_TOPIC_ERROR);
+    }
+
+    let is_inherited = message.created_at < state.topic(&message.target)?.created_at;
+    (is_inherited && Publication::new(message, state).subscribers.is_empty())
+        .then_some("it is older than its topic, and none of the new subscribers takes it")
 }
 
 /// The subscribers and the ids of their copies; `None` unless the record is a publication that was fanned out. Needs the

@@ -34,6 +34,8 @@ commands! {
     messages_confirm(id) = "messages confirm {}";
     messages_discard(id) = "messages discard {}";
     messages_cancel(id) = "messages cancel {}";
+    messages_ack(id) = "messages ack {}";
+    messages_nack(id, attempt) = "messages nack {} --attempt={}";
     messages_resend(id) = "messages resend {}";
 
     dead_letters_list(service) = "dead-letters list --service={}";
@@ -47,6 +49,7 @@ commands! {
     services_get(name) = "services get {}";
     services_health(name) = "services health {}";
     services_backlog(name) = "services backlog {}";
+    services_blocked_keys(name) = "services blocked-keys {}";
     services_test(name) = "services test {}";
     services_register(name, address) = "services register {} {}";
     services_pause(name) = "services pause {}";
@@ -93,7 +96,8 @@ commands! {
 }
 
 /// The pattern of [`messages_send`].
-pub const SEND_PATTERN: &str = "messages send --keep-reply? --sender={} --target={} --type={} --ordering-key={} --priority={} --metadata={} --content={}";
+pub const SEND_PATTERN: &str = "messages send --keep-reply? --sender={} --target={} --type={} --ordering-key={} --replaces={} \
+     --priority={} --max-retries={} --metadata={} --content={}";
 
 /// Stands for an address that only the reader knows. `services register` refuses it.
 pub const ADDRESS_PLACEHOLDER: &str = "URL";
@@ -107,7 +111,9 @@ pub fn messages_send(message: &MessageView<'_>, content: &str) -> String {
         message.target_service.to_string(),
         message.message_type.to_string(),
         message.ordering_key.as_deref().unwrap_or_default().to_owned(),
+        if message.needs_replacement() { message.id.to_string() } else { String::new() },
         message.priority.to_string(),
+        message.max_retries.map(|retries| retries.to_string()).unwrap_or_default(),
         message.metadata.as_deref().map(|json| compact(json.get())).unwrap_or_default(),
         content.to_owned(),
     ];

@@ -106,6 +106,17 @@ pub struct AckInput {
     pub reply: Option<Box<RawValue>>,
 }
 
+/// An ack that may name its attempt.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct AttemptAck<'a> {
+    /// The `attempt` of the message as you received it. Nodes before 0.4 refuse it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u32>,
+    /// The other fields.
+    #[serde(flatten)]
+    pub input: &'a AckInput,
+}
+
 /// Several messages whose work is done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

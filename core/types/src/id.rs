@@ -54,6 +54,13 @@ impl MessageId {
     /// Above every id.
     pub const MAX: Self = Self(Uuid::max());
 
+    /// Below every id that is made at this time or later, and above all earlier ones.
+    #[must_use]
+    pub fn first_at(time: Timestamp) -> Self {
+        let millis = u128::try_from(time.as_millis()).unwrap_or(0).min((1 << 48) - 1);
+        Self(Uuid::from_u128(millis << 80))
+    }
+
     /// When it was made, in milliseconds since the epoch.
     #[must_use]
     pub fn timestamp_ms(self) -> i64 {

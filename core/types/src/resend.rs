@@ -16,8 +16,8 @@ pub const RESENT_FROM: &str = "resent_from";
 /// Why a message is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResendKind {
-    /// With the same content. The new message keeps `max_retries` and a `deliver_at` that the original did not reach. Its
-    /// metadata names the original.
+    /// With the same content. The new message keeps a `deliver_at` that the original did not reach. Its metadata names
+    /// the original.
     Unchanged,
     /// With content that a person corrects first.
     Corrected,
@@ -38,6 +38,12 @@ pub enum ResendError {
 }
 
 impl MessageView<'_> {
+    /// Whether the correction of this dead letter needs `?replaces`, to get its place in an ordering key or its schedule.
+    #[must_use]
+    pub const fn needs_replacement(&self) -> bool {
+        self.ordering_key.is_some() || self.schedule.is_some()
+    }
+
     /// The request that sends this message again, as a new one. If the node has hidden the contents, the request has neither
     /// the original's content nor its metadata.
     ///
@@ -64,8 +70,9 @@ impl MessageView<'_> {
             // A copy of a publication is sent again to its subscriber alone.
             topic: _,
             publication_id: _,
-            // Whoever names a single message wants it delivered, even late.
+            // Only the hub can set it: see `?resends`.
             schedule: _,
+            // Whoever names a single message wants it delivered, even late.
             expires_at: _,
             // These say what became of the original.
             status: _,
@@ -89,9 +96,9 @@ impl MessageView<'_> {
         }
         let content = (!contents_hidden).then(|| content.get().into());
         let metadata = metadata.as_deref().filter(|_| !contents_hidden);
-        let (metadata, max_retries) = match kind {
-            ResendKind::Unchanged => (Some(with_origin(metadata, *id)?), *max_retries),
-            ResendKind::Corrected => (metadata.map(|metadata| metadata.get().into()), None),
+        let metadata = match kind {
+            ResendKind::Unchanged => Some(with_origin(metadata, *id)?),
+            ResendKind::Corrected => metadata.map(|metadata| metadata.get().into()),
         };
         Ok(MessageInput {
             sender_service: Some(sender_service.to_string()),
@@ -157,9 +164,14 @@ mod tests {
         let mut original: MessageView<'_> = serde_json::from_str(DEAD_LETTER).unwrap();
         assert_eq!(
             body(&original, ResendKind::Corrected),
-            format!(r#"{{{HEAD},{CONTENT},"metadata":{{"z": 1e400,"correlation_id":"c"}},"priority":7}}"#)
+            format!(
+                r#"{{{HEAD},{CONTENT},"metadata":{{"z": 1e400,"correlation_id":"c"}},"priority":7,"max_retries":3}}"#
+            )
         );
         original.contents_hidden = true;
-        assert_eq!(body(&original, ResendKind::Corrected), format!(r#"{{{HEAD},"priority":7}}"#));
+        assert_eq!(
+            body(&original, ResendKind::Corrected),
+            format!(r#"{{{HEAD},"priority":7,"max_retries":3}}"#)
+        );
     }
 }

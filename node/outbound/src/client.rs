@@ -10,7 +10,7 @@ use hub_core::delivery::TransportError;
 use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
-use hyper::{Method, Request, Response, StatusCode, Uri};
+use hyper::{Method, Request, Response, Uri};
 use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -108,7 +108,7 @@ pub struct CallResponse {
     pub status: u16,
     /// `Retry-After`, as received.
     pub retry_after: Option<String>,
-    /// `Hub-Defer`, as received, if the status is 202: the target has not finished its work.
+    /// `Hub-Defer`, as received, if the status is 2xx: the target has not finished its work.
     pub defer: Option<String>,
     /// The first bytes of the body, as many as the call keeps.
     pub body: Bytes,
@@ -229,7 +229,7 @@ impl Outbound {
             () = sleep(body_timeout) => BodyEnd::Failed(TransportError::Timeout),
             () = deadline => BodyEnd::Failed(TransportError::Timeout),
         };
-        let defer = head.headers.get(HUB_DEFER).filter(|_| head.status == StatusCode::ACCEPTED);
+        let defer = head.headers.get(HUB_DEFER).filter(|_| head.status.is_success());
         let defer = defer.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
         let response = CallResponse { status: head.status.as_u16(), retry_after, defer, body: body.freeze() };
         Ok(FullResponse { response, content_type: head.headers.remove(CONTENT_TYPE), body_end })

@@ -99,7 +99,7 @@ pub(super) fn start(
     context.tasks.spawn_worker(task("consumers"), consumer_worker);
     context.tasks.spawn_worker(FAN_OUT_TASK, fan_out);
     start_drivers(context, groups, Arc::clone(&watcher)).map_err(metrics_error)?;
-    Ok(ConsumerPorts { consumers: Arc::new(consumers), watcher })
+    Ok(ConsumerPorts { consumers, watcher })
 }
 
 /// Starts the drivers of sagas and schedules. They only work while this node leads.

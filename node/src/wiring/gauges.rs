@@ -37,6 +37,7 @@ pub(super) fn start(
     // The leader of the messages has their newest state. With a database, every node has it.
     let reporter = handles.messages.as_ref().unwrap_or(&handles.control);
     let ports = backlog_gauges::Ports {
+        queue: Arc::clone(&groups.messages.consumers),
         store: Arc::clone(&groups.messages.store),
         leadership: reporter.watch.view.clone(),
         registry: groups.state.clone(),

@@ -134,8 +134,12 @@ struct LinearizableState {
 
 #[async_trait]
 impl ControlReader for LinearizableState {
+    fn formats(&self) -> Formats {
+        self.state.borrow().formats
+    }
+
     async fn read(&self, deadline: Instant) -> Result<State, ReadError> {
-        if self.state.borrow().formats >= Formats::V0_4 {
+        if self.formats() >= Formats::V0_4 {
             self.control.read_barrier(deadline).await?;
         }
         Ok(self.state.borrow().clone())

@@ -218,6 +218,11 @@ impl<M: StateMachine> Core<M> {
         leader: LeaderId,
         mut permit: Option<OwnedSemaphorePermit>,
     ) {
+        if let Some(first) = self.stamper.as_ref().and_then(|stamper| stamper.first_command(leader.term)) {
+            // If this entry is lost, so are the later ones of its term.
+            self.write(leader, encode_batch(self.clock.now(), &[first]), drop).await;
+        }
+
         let entry = self.stamp(leader, &mut submitted);
         let Err(refusal) = self.validate_entry(&entry) else {
             let in_flight = InFlightEntry { core: Arc::clone(self), submitted, callers, _permit: permit };

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR};
+use hub_core::control::Formats;
+use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::AGING_INTERVAL;
 use hub_core::port::{Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
+use uuid::Uuid;
 
 use super::error::{PgError, with_deadline};
 use super::inner::Inner;
@@ -21,6 +23,8 @@ use super::{clock_offset, row, saga_fence};
 
 pub(super) static CLAIM: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim.sql"), claimed_columns = claimed_columns()));
+pub(super) static CLAIM_BY_ID: LazyLock<String> =
+    LazyLock::new(|| format!(include_str!("sql/claim_by_id.sql"), claimed_columns = claimed_columns()));
 pub(super) const EXPIRE_LEASES: &str = include_str!("sql/expire_leases.sql");
 /// Returns a row for each target with waiting messages, and one without a target for the first end of a lease.
 pub(super) const DUE: &str = include_str!("sql/due.sql");
@@ -31,6 +35,11 @@ pub(super) const UNTRIED: &str = "SELECT x.id FROM generate_series(0, 9) AS leve
       SELECT d.id FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
       AND d.due <= hub_now() AND d.error_message IS NULL AND (d.expires_at IS NULL OR d.expires_at > hub_now()) \
       ORDER BY d.due DESC, d.id DESC LIMIT 1) AS x ORDER BY x.id DESC LIMIT 1";
+
+/// Makes every consumer's lease last at least `$1` milliseconds from now.
+pub(super) const EXTEND_LEASES: &str = "UPDATE deliveries d SET lease_end = hub_now() + $1::int8 * interval '1 millisecond' \
+     WHERE d.id = ANY (ARRAY(SELECT l.id FROM deliveries l WHERE l.owner = 0 AND l.lease_end > '-infinity' \
+      AND l.lease_end < (SELECT hub_now() + $1::int8 * interval '1 millisecond') FOR UPDATE SKIP LOCKED))";
 
 /// Maximum number of leases that one search ends.
 const MAX_EXPIRED_PER_SCAN: i64 = 1_000;
@@ -45,6 +54,8 @@ const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// leases have expired meanwhile. Otherwise, messages that have arrived would be delivered again. `STORE_LEASE_GRACE` in the
 /// workers' `pending_results` must not be shorter.
 pub(super) const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// With a slow standby, shorter pauses are frequent. If each extended the consumers' leases, none would ever end.
+const LONG_PAUSE: Duration = Duration::from_secs(3);
 
 /// How far the searches for expired leases have come.
 #[derive(Default)]
@@ -58,9 +69,28 @@ struct ScanState {
     last_full_scan: Option<Timestamp>,
     /// No expired lease is left before this time of the database's clock.
     floor: i64,
+    /// Whether the consumers have got their grace period since this node's start, and since the last outage of the database.
+    are_leases_extended: bool,
+    /// Since when an outage has kept the searches from running.
+    paused_since: Option<Instant>,
 }
 
 impl LeaseScanner {
+    fn pause(&self, now: Instant) {
+        let mut state = self.state.lock();
+        let since = *state.paused_since.get_or_insert(now);
+        if now.saturating_duration_since(since) >= LONG_PAUSE {
+            state.are_leases_extended = false;
+        }
+    }
+
+    /// Ends a pause, and returns whether the consumers' leases must be extended first.
+    fn resume(&self) -> bool {
+        let mut state = self.state.lock();
+        state.paused_since = None;
+        !state.are_leases_extended
+    }
+
     /// Where the next search starts; `None` if the last one was too recent.
     fn begin_scan(&self, now: Timestamp) -> Option<i64> {
         let mut state = self.state.lock();
@@ -101,8 +131,11 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     if !inner.work.has_been_up_for(OUTAGE_GRACE_PERIOD)
         || !inner.write_health.is_past_grace_period(inner.ports.clock.instant())
     {
+        inner.lease_scanner.pause(inner.ports.clock.instant());
         return Ok(0);
     }
+    extend_leases_once(inner, deadline).await?;
+
     let now = inner.ports.clock.moment();
     let Some(floor) = inner.lease_scanner.begin_scan(now.time) else { return Ok(0) };
     let shard = inner.shards.acquire();
@@ -120,6 +153,38 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
     }
     inner.lease_scanner.finish_scan(database_now, expired < MAX_EXPIRED_PER_SCAN);
     Ok(u64::try_from(expired).unwrap_or(0))
+}
+
+/// Consumers cannot extend their leases while the database or all nodes are away. A node does not know whether the others were.
+async fn extend_leases_once(inner: &Inner, deadline: Instant) -> Result<(), PgError> {
+    if !inner.lease_scanner.resume() || !inner.supports(Formats::V0_4) {
+        return Ok(());
+    }
+
+    let query = sqlx::query(EXTEND_LEASES).bind(row::millis(LEASE_GRACE_PERIOD));
+    inner.work.write("extending leases", deadline, query).await?;
+    inner.lease_scanner.state.lock().are_leases_extended = true;
+    Ok(())
+}
+
+/// Claims those of these messages that are due and unclaimed, each for its lease.
+pub(super) async fn claim_by_id(
+    inner: &Inner,
+    owner: NodeId,
+    ids: Vec<Uuid>,
+    leases: &[Duration],
+    deadline: Instant,
+) -> Result<Vec<Claimed>, StoreError> {
+    let shard = inner.shards.acquire();
+    let query = sqlx::query(CLAIM_BY_ID.as_str())
+        .bind(ids)
+        .bind(leases.iter().copied().map(row::millis).collect::<Vec<_>>())
+        .bind(owner.0.cast_signed())
+        .bind(shard.number);
+
+    let claimed = grant(inner, deadline, query, leases).await?;
+    inner.shards.release(shard);
+    Ok(claimed)
 }
 
 /// Claims due messages for this node or for a consumer: at most `max_bytes`, unless the first one is larger.
@@ -166,7 +231,7 @@ pub(super) async fn newest_untried(
 }
 
 /// The select list of the claiming statements, from `claimed c` and `messages m`.
-pub(super) fn claimed_columns() -> String {
+fn claimed_columns() -> String {
     let message = messages::select_list();
     format!(
         "{message}, c.owner, c.attempt, c.retry_count, c.ordinal, hub_millis(c.claimed_at) AS claimed_at, c.error_message"
@@ -174,7 +239,7 @@ pub(super) fn claimed_columns() -> String {
 }
 
 /// Runs a claiming statement. Its column `ordinal` is the position in `leases`, counted from 1, of the message's lease.
-pub(super) async fn grant(
+async fn grant(
     inner: &Inner,
     deadline: Instant,
     query: sqlx::query::Query<'_, sqlx::Postgres, sqlx::postgres::PgArguments>,

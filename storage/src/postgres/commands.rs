@@ -16,7 +16,7 @@ use super::clock_offset::ClockOffset;
 use super::error::{PgError, with_deadline};
 use super::inner::Inner;
 use super::session::Isolation;
-use super::{promoter, row};
+use super::{key_locks, promoter, row};
 
 /// Counts every attempt that the target may have seen, whether or not it answered.
 pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_have_arrived OR EXISTS (SELECT FROM attempts a \
@@ -140,6 +140,26 @@ pub(super) async fn discard(
     execute(inner, Command::Discard, id, deadline).await.map(dead_letter_outcome)
 }
 
+/// Discards a dead letter, in the transaction that has inserted its successor. Returns `false` if it is none.
+pub(super) async fn replace(
+    connection: &mut PgConnection,
+    clock: &dyn Clock,
+    dead: MessageId,
+    successor: MessageId,
+    shard: i64,
+    deadline: Instant,
+) -> Result<bool, PgError> {
+    let rows = lock_rows(connection, clock, dead, deadline).await?;
+    let Some(next) = rows.and_then(|rows| rows.status.after(Transition::Discard, false)) else {
+        return Ok(false);
+    };
+
+    execute_change(connection, status_change(DISCARD, next, (dead, RequestId(successor.0), shard)), deadline)
+        .await?;
+    key_locks::unlock(connection, dead, Some(successor), shard, deadline).await?;
+    Ok(true)
+}
+
 const fn dead_letter_outcome(done: CommandOutcome) -> DeadLetterOutcome {
     match done {
         CommandOutcome::Moved(status) => DeadLetterOutcome::Done(status),
@@ -251,7 +271,8 @@ async fn apply(
     names: (MessageId, RequestId, i64),
     deadline: Instant,
 ) -> Result<CommandOutcome, PgError> {
-    let repeated = rows.last_request == Some(names.1.0);
+    let (id, request, shard) = names;
+    let repeated = rows.last_request == Some(request.0);
     let status = rows.open.as_ref().map_or(rows.status, |open| open.status);
     match command {
         Command::Cancel => cancel_rows(connection, rows, repeated, names, deadline).await,
@@ -269,6 +290,9 @@ async fn apply(
                 deadline,
             )
             .await?;
+            if rows.has_ordering_key {
+                key_locks::unlock(connection, id, Some(id), shard, deadline).await?;
+            }
             Ok(CommandOutcome::Moved(next))
         }
         Command::Discard => {
@@ -276,6 +300,9 @@ async fn apply(
                 return Ok(CommandOutcome::Conflict(status));
             };
             execute_change(connection, status_change(DISCARD, next, names), deadline).await?;
+            if rows.has_ordering_key {
+                key_locks::unlock(connection, id, None, shard, deadline).await?;
+            }
             Ok(CommandOutcome::Moved(next))
         }
     }

@@ -5,21 +5,29 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use hub_core::delivery::{Ack, Settlement};
+use hub_core::delivery::{Ack, LEASE_EXPIRED_ERROR, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Cursor, Page, Status, Summary};
+use hub_core::message::{BlockedKey, BlockedKeyCount, Cursor, Page, Status, Summary};
 use hub_core::port::{
-    AckOutcome, Claimed, Consistency, ConsumerQueue, DeliveryQueue, FreeSlots, StoreError, StoreListener,
-    Take,
+    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, DeliveryQueue, FreeSlots, StoreError,
+    StoreListener, Take,
 };
 
 use super::error::PgError;
 use super::store::Store;
 use super::tables::array;
 use super::text::Charset;
-use super::{claim, list, record, settle};
+use super::{blocked_keys, claim, key_locks, list, record, row, settle};
 
 pub(super) const ACK: &str = include_str!("sql/ack.sql");
+
+/// Messages of a target that have had more retries than they may. An expired lease leaves its message at the front of the queue, so
+/// this reads no further.
+pub(super) const EXHAUSTED: &str = "SELECT f.id FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL ( \
+      SELECT d.id, d.retry_count, d.error_message FROM deliveries d WHERE d.target = $1 AND d.priority = level.priority \
+      AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= (SELECT hub_now()) ORDER BY d.due LIMIT 1000) AS f \
+     WHERE f.error_message = $2 \
+      AND f.retry_count > coalesce((SELECT m.max_retries FROM messages m WHERE m.id = ANY (ARRAY[f.id])), $3::int8) LIMIT $4";
 
 #[async_trait]
 impl ConsumerQueue for Store {
@@ -35,6 +43,30 @@ impl ConsumerQueue for Store {
         .await
     }
 
+    async fn take_exhausted(
+        &self,
+        take: Take,
+        max_retries: u32,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let inner = self.inner();
+        let query = || {
+            sqlx::query(EXHAUSTED)
+                .bind(take.target.as_str())
+                .bind(LEASE_EXPIRED_ERROR)
+                .bind(i64::from(max_retries))
+                .bind(i64::from(take.count))
+        };
+        let rows = inner.work.read("looking for messages without retries", deadline, query).await;
+        let rows = rows.map_err(PgError::into_read_error)?;
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let ids = rows.iter().map(row::scalar).collect::<Result<_, _>>()?;
+        claim::claim_by_id(inner, NodeId::CONSUMER, ids, &vec![take.lease; rows.len()], deadline).await
+    }
+
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError> {
         let inner = self.inner();
         // Sorted by id, so that two statements never deadlock. If a message appears twice, the first ack counts.
@@ -46,6 +78,7 @@ impl ConsumerQueue for Store {
                 .bind(array(&sorted, |ack| ack.message.0))
                 .bind(array(&sorted, |ack| ack.reply.as_deref().map(|reply| charset.sanitize(reply))))
                 .bind(inner.ports.clock.now().as_millis())
+                .bind(array(&sorted, |ack| ack.attempt.map(i64::from)))
         };
         let rows = settle::execute_with_retry(inner, "writing acks", deadline, &mut false, query).await?;
         let mut ended: HashSet<MessageId> =
@@ -57,6 +90,18 @@ impl ConsumerQueue for Store {
         let found: HashMap<MessageId, Summary> = record::summaries(inner, &others, deadline)
             .await
             .map_err(|error| StoreError::Unknown(error.to_string()))?;
+
+        let is_from_last_holder = |ack: &&Ack| {
+            found
+                .get(&ack.message)
+                .is_some_and(|summary| summary.has_ordering_key && !ack.is_late(summary.attempt))
+        };
+        let unlocked: Vec<MessageId> =
+            acks.iter().filter(is_from_last_holder).map(|ack| ack.message).collect();
+        key_locks::unlock_acked(inner, &unlocked, deadline)
+            .await
+            .map_err(|error| StoreError::Unknown(error.to_string()))?;
+
         let outcome = |(id, is_first)| match found.get(&id).map(|summary| summary.status) {
             _ if is_first => AckOutcome::Delivered,
             Some(Status::Delivered) => AckOutcome::Repeated,
@@ -85,16 +130,8 @@ impl ConsumerQueue for Store {
         deadline: Instant,
     ) -> Result<Vec<Option<Summary>>, StoreError> {
         let read = || record::summaries(self.inner(), ids, deadline);
-        let mut found = read().await.map_err(PgError::into_read_error)?;
-
-        // Only a primary can say that a message is missing. The first read may have come just before a promotion.
-        if consistency == Consistency::Linearizable && ids.iter().any(|id| !found.contains_key(id)) {
-            if !self.is_writable(deadline).await? {
-                return Err(PgError::Blocked("it is a standby, or was made read-only".to_owned()).into());
-            }
-            found = read().await.map_err(PgError::into_read_error)?;
-        }
-
+        let has_all = |found: &HashMap<_, _>| ids.iter().all(|id| found.contains_key(id));
+        let found = record::confirm_missing(self.inner(), consistency, deadline, read, has_all).await?;
         Ok(ids.iter().map(|id| found.get(id).cloned()).collect())
     }
 
@@ -106,6 +143,32 @@ impl ConsumerQueue for Store {
         limit: u32,
     ) -> Result<Page, StoreError> {
         list::list_key(self.inner(), target, key, after, limit).await.map_err(PgError::into_read_error)
+    }
+
+    async fn blocked_keys(&self, target: &ServiceName, limit: u32) -> Result<Vec<BlockedKey>, StoreError> {
+        blocked_keys::list(self.inner(), target, limit).await.map_err(PgError::into_read_error)
+    }
+
+    async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError> {
+        blocked_keys::count(self.inner()).await.map_err(PgError::into_read_error)
+    }
+
+    async fn backlog_refusal(
+        &self,
+        target: &ServiceName,
+        bytes: u64,
+        deadline: Instant,
+    ) -> Result<Option<AcceptRefusal>, StoreError> {
+        let inner = self.inner();
+        let limits = inner.options.backlog.get();
+        let retry_after = inner.options.backlog_retry_after;
+
+        let bound = inner
+            .loads
+            .exceeded_bound(&inner.work, target, bytes, &limits, inner.ports.clock.now(), deadline)
+            .await;
+        let bound = bound.map_err(PgError::into_read_error)?;
+        Ok(bound.map(|bound| AcceptRefusal::BacklogFull { target: target.clone(), bound, retry_after }))
     }
 
     fn listen(&self, listener: Arc<dyn StoreListener>) {

@@ -15,21 +15,24 @@ use super::row;
 pub(super) const SELECT_SIZES: &str = "SELECT e.id, pg_column_size(m.content)::int8 + coalesce(pg_column_size(m.metadata_text), 0) AS bytes \
      FROM endings e JOIN messages m ON m.id = ANY (ARRAY[e.id]) \
      WHERE e.status = 'dead_letter' AND (e.target, e.id) >= ($1, '00000000-0000-0000-0000-000000000000') \
-      AND (e.target, e.id) < ($1, $2::uuid) ORDER BY e.target DESC, e.id DESC LIMIT $3";
+      AND (e.target, e.id) < ($1, $2::uuid) \
+      AND (SELECT l.id FROM key_locks l WHERE l.id = e.id) IS NULL ORDER BY e.target DESC, e.id DESC LIMIT $3";
 /// Deletes those that died at least $3 milliseconds ago. No message is accepted after it has died, so the age limits the ids,
 /// too.
 pub(super) const DROP_OLDER: &str = concat!(
     "WITH old AS MATERIALIZED (SELECT e.id FROM endings e \
       WHERE (e.status, e.id) >= ('dead_letter', '00000000-0000-0000-0000-000000000000') \
       AND (e.status, e.id) <= ('dead_letter', hub_id_at(hub_now() - $3 * interval '1 millisecond' + interval '61 seconds')) \
-      AND e.ended_at <= hub_now() - $3 * interval '1 millisecond' ORDER BY e.status, e.id LIMIT $1),\n",
+      AND e.ended_at <= hub_now() - $3 * interval '1 millisecond' \
+      AND (SELECT l.id FROM key_locks l WHERE l.id = e.id) IS NULL ORDER BY e.status, e.id LIMIT $1),\n",
     include_str!("sql/drop_dead_letters.sql")
 );
 /// Deletes those of the target $3 with ids up to $4.
 pub(super) const DROP_UP_TO: &str = concat!(
     "WITH old AS MATERIALIZED (SELECT e.id FROM endings e \
       WHERE e.status = 'dead_letter' AND (e.target, e.id) >= ($3, '00000000-0000-0000-0000-000000000000') \
-      AND (e.target, e.id) <= ($3, $4::uuid) ORDER BY e.target, e.id LIMIT $1),\n",
+      AND (e.target, e.id) <= ($3, $4::uuid) \
+      AND (SELECT l.id FROM key_locks l WHERE l.id = e.id) IS NULL ORDER BY e.target, e.id LIMIT $1),\n",
     include_str!("sql/drop_dead_letters.sql")
 );
 

@@ -22,7 +22,7 @@ pub(super) const END_HOLD: &str = include_str!("sql/end_hold.sql");
 /// Ids begin with the time.
 pub(super) static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT h.id, h.sender, hub_millis(h.created_at) AS created_at, {} FROM held h \
+        "SELECT h.id, h.sender, h.target, h.ordering_key, hub_millis(h.created_at) AS created_at, {} FROM held h \
          WHERE h.id > $1 AND h.id < hub_id_at(hub_time($2)) ORDER BY h.id LIMIT $3",
         tables::held::select_list()
     )
@@ -156,6 +156,7 @@ fn read_held(row: &PgRow) -> Result<HeldMessage, PgError> {
         id: row::message_id(row, "id")?,
         sender: row::service(row, "sender")?,
         created_at: row::time(row, "created_at")?,
+        key: Some(row::service(row, "target")?).zip(row::text(row, "ordering_key")?),
         hold: tables::held::read(row)?,
     })
 }

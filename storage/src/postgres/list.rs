@@ -22,7 +22,7 @@ pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text
 const FROM_WAITING: &str = " FROM deliveries d JOIN messages m ON m.id = ANY (ARRAY[d.id]) \
      WHERE d.owner IS NULL AND d.id > '00000000-0000-0000-0000-000000000000'";
 
-/// Reads one page, newest first, without attempts.
+/// Reads one page, without attempts.
 pub(super) async fn list(
     inner: &Inner,
     filter: &Filter,
@@ -47,11 +47,11 @@ async fn read(
     for scan in plan_scans(filter) {
         found.push(run(&scan, connection, filter, ScanState::new(filter, after, limit), deadline).await?);
     }
-    let ids = PageCandidates::merge(found, limit);
+    let ids = PageCandidates::merge(found, filter.order, limit);
     let sizes = sizes(connection, ids.candidates(), deadline).await?;
     let (page, next) = ids.into_page(|id| sizes.get(&id).copied().unwrap_or(0));
     let mut items = record::get_many(connection, clock, &page, deadline).await?;
-    items.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
+    items.sort_unstable_by(|one, other| filter.order.compare(one.message.id, other.message.id));
     Ok(Page { items, next })
 }
 
@@ -156,11 +156,7 @@ pub(super) fn query(scan: &IndexScan, filter: &Filter, state: &ScanState) -> Que
     query.push("SELECT ").push(id).push(", (true");
     push_conditions(scan, filter, &mut query);
     query.push(") AS matches").push(tables);
-    let bounds = [
-        (" >= ", state.until.map_or(Uuid::nil(), |until| until.0)),
-        (" < ", state.from.map_or(Uuid::max(), |from| from.0)),
-    ];
-    for (compare, bound) in bounds {
+    for (compare, bound) in [(" > ", state.above.0), (" < ", state.below.0)] {
         match &key {
             Some((column, sought)) => {
                 query.push(format_args!(" AND ({column}, {id}){compare}("));
@@ -173,9 +169,9 @@ pub(super) fn query(scan: &IndexScan, filter: &Filter, state: &ScanState) -> Que
     }
     query.push(" ORDER BY ");
     if let Some((column, _)) = key {
-        query.push(column).push(" DESC, ");
+        query.push(column).push(state.direction()).push(", ");
     }
-    query.push(id).push(" DESC LIMIT ").push_bind(i64::from(state.batch_size));
+    query.push(id).push(state.direction()).push(" LIMIT ").push_bind(i64::from(state.batch_size));
     query
 }
 

@@ -55,9 +55,10 @@ pub(super) struct ExactLoad {
 }
 
 impl ExactLoad {
-    /// The messages that wait, if one of them is due.
+    /// The messages that wait, if there are any.
     fn queue_stats(&self, now: Timestamp) -> Option<QueueStats> {
-        self.age.map(|age| QueueStats { head_due_at: now.minus(age), waiting: self.depth })
+        let head_due_at = self.age.map_or(Timestamp::MAX, |age| now.minus(age));
+        (self.depth > 0).then_some(QueueStats { head_due_at, waiting: self.depth })
     }
 
     /// Accepts one more message, or returns the limit that prevents it. Held messages do not count towards a backlog.
@@ -150,6 +151,26 @@ impl LoadTracker {
             }
         }
         Ok(loads)
+    }
+
+    /// The limit on count or size that a message of `bytes` would exceed. Asks the database only near a limit.
+    pub(super) async fn exceeded_bound(
+        &self,
+        pool: &PoolHandle,
+        target: &ServiceName,
+        bytes: u64,
+        limits: &BacklogLimits,
+        now: Timestamp,
+        deadline: Instant,
+    ) -> Result<Option<BacklogBound>, PgError> {
+        let more = HashMap::from([(target, Load { depth: 1, bytes: bytes.cast_signed() })]);
+        let near = self.near_limit(&more, limits, now);
+        if near.is_empty() {
+            return Ok(None);
+        }
+
+        let load = self.read(pool, &near, limits, now, deadline).await?.remove(target).unwrap_or_default();
+        Ok(limits.exceeded_bound(load.depth, load.bytes, bytes, None))
     }
 
     /// Reads the queue statistics of these targets.

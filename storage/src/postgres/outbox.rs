@@ -1,6 +1,5 @@
 //! What the broker needs from the rows: which messages to publish, and claims on consumed ones.
 
-use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -20,9 +19,6 @@ use super::store::Store;
 use super::unpublished::PARK;
 use crate::rabbitmq::{OutboxStore, PUBLISH_LEASE, PendingPublishes, RowClaimRequest};
 
-pub(super) static CLAIM_BY_ID: LazyLock<String> = LazyLock::new(|| {
-    format!(include_str!("sql/claim_by_id.sql"), claimed_columns = claim::claimed_columns())
-});
 pub(super) const TAKE_PARKED: &str = include_str!("sql/take_parked.sql");
 pub(super) const TAKE_OVERDUE: &str = include_str!("sql/take_overdue.sql");
 pub(super) const PENDING_PUBLISHES: &str = include_str!("sql/pending_publishes.sql");
@@ -133,14 +129,6 @@ impl OutboxStore for Store {
         claim::expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
         let ids: Vec<Uuid> = requests.iter().map(|one| one.id.0).collect();
         let leases: Vec<Duration> = requests.iter().map(|one| one.lease).collect();
-        let shard = inner.shards.acquire();
-        let query = sqlx::query(CLAIM_BY_ID.as_str())
-            .bind(ids)
-            .bind(leases.iter().copied().map(millis).collect::<Vec<_>>())
-            .bind(inner.ports.node.0.cast_signed())
-            .bind(shard.number);
-        let claimed = claim::grant(inner, deadline, query, &leases).await?;
-        inner.shards.release(shard);
-        Ok(claimed)
+        claim::claim_by_id(inner, inner.ports.node, ids, &leases, deadline).await
     }
 }

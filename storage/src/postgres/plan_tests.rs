@@ -16,16 +16,21 @@ use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
 
 use super::accept::dedup;
 use super::{
-    archive, backlog, claim, commands, consumers, dead_letter_groups, dead_letter_retention, expedite, held,
-    list, load, outbox, prepare, promoter, record, retention, session, settle, sweep, unpublished,
+    archive, backlog, blocked_keys, claim, commands, consumers, dead_letter_groups, dead_letter_retention,
+    expedite, held, key_locks, list, load, outbox, prepare, promoter, record, retention, session, settle,
+    sweep, unpublished,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-fn statements() -> [(&'static str, &'static str); 48] {
-    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None));
+fn statements() -> [(&'static str, &'static str); 52] {
+    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
     [
         ("promote", PROMOTE.as_str()),
+        ("extend all leases", claim::EXTEND_LEASES),
+        ("exhausted", consumers::EXHAUSTED),
+        ("unlock", key_locks::UNLOCK),
+        ("blocked keys", blocked_keys::LIST),
         ("ack", consumers::ACK),
         ("extend", settle::EXTEND),
         ("list a key", list::SELECT_KEY),
@@ -33,7 +38,7 @@ fn statements() -> [(&'static str, &'static str); 48] {
         ("untried", claim::UNTRIED),
         ("expire leases", claim::EXPIRE_LEASES),
         ("due", claim::DUE),
-        ("claim by id", outbox::CLAIM_BY_ID.as_str()),
+        ("claim by id", claim::CLAIM_BY_ID.as_str()),
         ("take parked", outbox::TAKE_PARKED),
         ("take overdue", outbox::TAKE_OVERDUE),
         ("pending publishes", outbox::PENDING_PUBLISHES),
@@ -167,6 +172,28 @@ fn walk(value: &Value, visit: &mut impl FnMut(&Value)) {
     }
 }
 
+#[tokio::test]
+async fn messages_are_found_by_their_primary_key_after_a_vacuum_of_empty_partitions() {
+    let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
+    let deadline = RealClock.instant() + Duration::from_secs(60);
+    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
+    connection.execute(VACUUM_ANALYZE).await.unwrap();
+    connection.execute(AssertSqlSafe(session::dedicated_settings())).await.unwrap();
+
+    for statement in
+        [claim::CLAIM.as_str(), settle::FINISH.as_str(), consumers::ACK, record::SELECT_SUMMARIES]
+    {
+        let mut used = Vec::new();
+        walk(&explain(&mut connection, statement).await, &mut |node| {
+            used.extend(
+                node["Index Name"].as_str().filter(|name| name.starts_with("messages_")).map(str::to_owned),
+            );
+        });
+        assert!(!used.is_empty() && used.iter().all(|name| name.ends_with("_pkey")), "{statement}: {used:?}");
+    }
+}
+
 /// With thousands of targets and claims, looking at all claims for each target would take seconds.
 #[tokio::test]
 async fn claims_are_read_once_for_all_targets() {
@@ -236,10 +263,12 @@ async fn each_query_uses_the_index_that_fits_its_filter() {
         (dead_letter_retention::SELECT_SIZES.to_owned(), "endings_dead"),
         (dead_letter_retention::DROP_OLDER.to_owned(), "endings_status"),
         (dead_letter_retention::DROP_UP_TO.to_owned(), "endings_dead"),
+        (key_locks::EXPIRE.to_owned(), "key_locks_end"),
+        (blocked_keys::COUNT.to_owned(), "deliveries_head"),
         (backlog::SCHEDULED.to_owned(), "deliveries_due"),
         (claim::UNTRIED.to_owned(), "deliveries_due"),
-        (promoter::statement(None), "deliveries_head"),
-        (promoter::statement(None), "deliveries_behind"),
+        (promoter::statement(None, true), "deliveries_head"),
+        (promoter::statement(None, true), "deliveries_behind"),
     ];
     for (filter, index) in lists() {
         let walks = plan_scans(&filter);

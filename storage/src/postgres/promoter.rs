@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use hub_core::control::Formats;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -23,9 +24,14 @@ const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 4)";
 /// A request for a promotion. It is dropped when that has ended.
 pub(super) type Request = oneshot::Sender<()>;
 
-pub(super) fn statement(publish_lease: Option<i64>) -> String {
+pub(super) fn statement(publish_lease: Option<i64>, is_v0_4: bool) -> String {
     let publish_lease = publish_lease.map_or_else(|| "NULL".to_owned(), |millis| millis.to_string());
-    format!(include_str!("sql/promote.sql"), max_marks = MAX_MARKS, publish_lease = publish_lease)
+    format!(
+        include_str!("sql/promote.sql"),
+        max_marks = MAX_MARKS,
+        publish_lease = publish_lease,
+        is_v0_4 = is_v0_4
+    )
 }
 
 /// Waits until the keys of a committed write have their heads. That write must not time out because of this, so it waits for
@@ -40,14 +46,13 @@ pub(super) async fn promote(inner: &Inner, deadline: Instant) {
 
 /// Promotes for as long as the store runs. Requests that arrive together share a statement.
 pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Request>) {
-    let query = format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner)));
     let mut has_more = false;
     loop {
         let mut waiting = Vec::new();
         let timeout = if has_more { Duration::ZERO } else { POLL_INTERVAL };
         let _requested_or_due =
             tokio::time::timeout(timeout, requests.recv_many(&mut waiting, MAX_MARKS)).await;
-        has_more = promote_marked(inner, &query).await.unwrap_or_else(|error| {
+        has_more = promote_marked(inner).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "the heads of ordering keys could not be promoted yet");
             false
         });
@@ -55,10 +60,12 @@ pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Req
 }
 
 /// Returns whether marks may be left.
-async fn promote_marked(inner: &Inner, query: &str) -> Result<bool, PgError> {
+async fn promote_marked(inner: &Inner) -> Result<bool, PgError> {
+    let query =
+        format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner), inner.supports(Formats::V0_4)));
     let deadline = inner.default_deadline();
     let guard = inner.work.acquire(deadline).await?;
-    let rows = guard.finish_with_script("promoting the heads of ordering keys", query).await?;
+    let rows = guard.finish_with_script("promoting the heads of ordering keys", &query).await?;
 
     let mut has_more = false;
     let mut heads = Vec::new();

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{ClaimHolder, ClaimSummary, Record, Summary};
-use hub_core::port::Clock;
+use hub_core::port::{Clock, Consistency, StoreError};
 use hub_core::time::{Moment, Timestamp};
 use sqlx::PgConnection;
 use sqlx::postgres::PgRow;
@@ -55,6 +55,29 @@ pub(super) const SELECT_SUMMARIES: &str = "SELECT m.id, m.target_service, hub_mi
      hub_millis(hub_now()) - hub_millis(d.claimed_at) AS claim_age, \
      coalesce(d.may_have_arrived, m.may_have_arrived) AS may_have_arrived \
      FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id]) LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id])";
+
+/// Runs `read`. If a linearizable read misses a message, only a primary can confirm that it does not exist.
+pub(super) async fn confirm_missing<T, F: Future<Output = Result<T, PgError>>>(
+    inner: &Inner,
+    consistency: Consistency,
+    deadline: Instant,
+    read: impl Fn() -> F,
+    has_all: impl FnOnce(&T) -> bool,
+) -> Result<T, StoreError> {
+    let found = read().await.map_err(PgError::into_read_error)?;
+    if consistency == Consistency::Stale || has_all(&found) {
+        return Ok(found);
+    }
+
+    let query = || sqlx::query("SELECT WHERE pg_is_in_recovery()");
+    let standby = inner.reads.read("asking whether it is a standby", deadline, query).await;
+    if !standby.map_err(PgError::into_read_error)?.is_empty() {
+        return Err(PgError::Blocked("it is a standby, which may not have the message yet".to_owned()).into());
+    }
+
+    // The first read may have come just before a promotion.
+    read().await.map_err(PgError::into_read_error)
+}
 
 /// One message with its attempts.
 pub(super) async fn get_one(

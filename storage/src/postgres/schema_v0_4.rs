@@ -26,7 +26,7 @@ pub(super) async fn install(connection: &mut PgConnection) -> Result<bool, Setup
 
     match add(connection).await {
         Err(SetupError::Denied(reason)) => Err(SetupError::Denied(format!(
-            "{reason}; this version needs a new table: run `message-hub migrate` as the owner of the tables"
+            "{reason}; this version needs new tables: run `message-hub migrate` as the owner of the tables"
         ))),
         added => added.map(|()| true),
     }

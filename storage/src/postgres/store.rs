@@ -89,10 +89,11 @@ impl MessageStore for Store {
     async fn get(
         &self,
         id: MessageId,
-        _consistency: Consistency,
+        consistency: Consistency,
         deadline: Instant,
     ) -> Result<Option<Record>, StoreError> {
-        record::get_one(&self.inner, id, deadline).await.map_err(PgError::into_read_error)
+        let read = || record::get_one(&self.inner, id, deadline);
+        record::confirm_missing(&self.inner, consistency, deadline, read, Option::is_some).await
     }
 
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {

@@ -14,7 +14,7 @@ use super::error::PgError;
 use super::inner::Inner;
 use super::outbox_port::DeadLetterNotice;
 use super::retention::{prune, reclaim_partitions};
-use super::{promoter, row};
+use super::{key_locks, promoter, row};
 
 pub(super) const TARGETS_WITH_EXPIRED: &str = "SELECT DISTINCT e.target FROM (SELECT d.target FROM deliveries d \
      WHERE d.owner IS NULL AND d.ends_at > '-infinity' AND d.ends_at <= hub_now() ORDER BY d.ends_at, d.id LIMIT $1) e";
@@ -56,6 +56,7 @@ async fn run(
     let pool = &inner.work;
     let max_rows = i64::from(limit);
     claim::expire_leases(inner, deadline).await?;
+    let locks = key_locks::expire(inner, max_rows, deadline).await?;
     let (expired, dead) = expire_messages(inner, registered, max_rows, deadline).await?;
     let dead_lettered = dead.iter().map(|(_, _, count)| count).sum();
     let query = sqlx::query(EXPIRE_HELD).bind(max_rows);
@@ -74,7 +75,8 @@ async fn run(
         next = row::optional_time(row, "next")?.map(|at| now.plus(at.since(database_now)));
     }
     let full = |count: u64| count >= u64::from(limit);
-    let more = limit > 0 && (full(expired + dead_lettered) || full(held) || pruned.more || full(keys));
+    let more = limit > 0
+        && (full(expired + dead_lettered) || full(held) || full(locks) || pruned.more || full(keys));
     Ok(SweepReport { expired: expired + held, dead_lettered, dead, pruned: pruned.count.into(), more, next })
 }
 

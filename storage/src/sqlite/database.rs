@@ -22,6 +22,8 @@ const MIGRATIONS: [&str; 4] = [
 /// the others nothing.
 const CREATE_RETRY_INDEX: &str = "CREATE INDEX IF NOT EXISTS deliveries_retry ON deliveries (target, priority, due, id) \
      WHERE status = 'retrying'";
+const CREATE_KEY_LOCKS: &str = include_str!("../../../migrations/sqlite/key_locks.sql");
+
 /// Adds the second copy of each key to a table of an earlier version. That version ignores the column if it opens the database
 /// again.
 const ADD_TWIN_COLUMN: &str = "ALTER TABLE idempotency ADD COLUMN twin BLOB";
@@ -152,6 +154,7 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
     }
     // These are no migrations, because an earlier version, which refuses a newer schema, must still be able to open the file.
     sqlx::raw_sql(CREATE_RETRY_INDEX).execute(&mut *connection).await.map_err(DbError::sql(during))?;
+    sqlx::raw_sql(CREATE_KEY_LOCKS).execute(&mut *connection).await.map_err(DbError::sql(during))?;
     let twins =
         pragma(connection, "SELECT count(*) FROM pragma_table_info('idempotency') WHERE name = 'twin'");
     if twins.await? == 0 {

@@ -4,13 +4,15 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-use hub_core::delivery::Claim;
+use hub_core::control::Formats;
+use hub_core::delivery::{Claim, LEASE_GRACE_PERIOD};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use uuid::Uuid;
 
 use super::apply::{Effects, Grant};
 use super::command::{Command, Item};
@@ -25,6 +27,7 @@ pub struct Feed {
     signal_ready: Notify,
     unused_ready: Notify,
     listener: OnceLock<Arc<dyn StoreListener>>,
+    formats: OnceLock<Arc<dyn Fn() -> Formats + Send + Sync>>,
 }
 
 /// A message that this process stamped with its own claim. The reservation exists until the entry is applied or certainly
@@ -97,6 +100,8 @@ struct State {
     leading: Option<u64>,
     /// The last term in which this node certainly no longer leads.
     ended_term: u64,
+    /// The last term in which this node has extended the consumers' leases.
+    extended_term: u64,
     claimed: Vec<Claimed>,
     /// Claims that were written for this process but will not be used. Certainly nothing was sent under them.
     unused: Vec<Claim>,
@@ -119,6 +124,7 @@ impl Feed {
             signal_ready: Notify::new(),
             unused_ready: Notify::new(),
             listener: OnceLock::new(),
+            formats: OnceLock::new(),
         })
     }
 
@@ -130,6 +136,11 @@ impl Feed {
     /// Sets who hears of applied changes, whether this node leads or not.
     pub(super) fn listen(&self, listener: Arc<dyn StoreListener>) {
         self.listener.get_or_init(|| listener);
+    }
+
+    /// Sets where to ask for the formats that the cluster writes.
+    pub(super) fn watch_formats(&self, formats: Arc<dyn Fn() -> Formats + Send + Sync>) {
+        self.formats.get_or_init(|| formats);
     }
 
     /// The fair queue of the targets, while this node leads.
@@ -361,6 +372,19 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
 
 /// Stamps inserts on the leader: a claim for messages that get a free slot, or else their virtual time.
 impl Stamper<Command> for Feed {
+    /// Nobody could extend a lease while there was no leader.
+    fn first_command(&self, term: u64) -> Option<Submitted<Command>> {
+        if self.state.lock().extended_term >= term || self.formats.get()?() < Formats::V0_4 {
+            return None;
+        }
+
+        self.state.lock().extended_term = term;
+        Some(Submitted {
+            request: RequestId(Uuid::nil()),
+            command: Command::ExtendLeases(LEASE_GRACE_PERIOD),
+        })
+    }
+
     fn stamp(&self, term: u64, now: Timestamp, proposals: &mut [Submitted<Command>]) {
         for proposal in proposals {
             if let Command::Insert(insert) = &mut proposal.command {

@@ -13,11 +13,13 @@ use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 
+use super::apply::KeyLocks;
 use super::column::{self, blob};
 use super::database;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
 use super::table::deliveries::{self, DeliveryRow, TargetKey};
+use super::table::key_locks::{self, KeyLock};
 use super::table::messages::{self, SIZE, readable_id};
 use super::table::{self, backlog};
 
@@ -58,6 +60,13 @@ static SELECT_WITHOUT_DELIVERY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
+static SELECT_DEAD_HEADS: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT m.id, m.target_service, m.ordering_key, m.processed_at, m.expires_at, {SIZE} AS bytes FROM messages m \
+         WHERE m.status = 'dead_letter' AND m.too_old_at = ?1 AND m.ordering_key IS NOT NULL AND coalesce(m.expires_at > ?2, 1)"
+    )
+});
+
 /// What a repair has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairReport {
@@ -92,7 +101,11 @@ async fn repair_database(connection: &mut SqliteConnection, path: &Path) -> Resu
         }
         read => drop(read?),
     }
+    let are_locks_rebuilt = rebuild_key_locks(connection, machine.clock).await?;
     let rebuilt = rebuild_deliveries(connection, machine.clock).await?;
+    if are_locks_rebuilt || !rebuilt.is_empty() {
+        promote_heads(connection).await?;
+    }
     match database::check(connection, path).await {
         Err(DbError::Corrupt(reason)) => {
             tracing::warn!(%reason, "rebuilding all indexes");
@@ -106,6 +119,49 @@ async fn repair_database(connection: &mut SqliteConnection, path: &Path) -> Resu
 
 async fn run(connection: &mut SqliteConnection, statement: &'static str) -> Result<(), DbError> {
     sqlx::query(statement).execute(connection).await.map(drop).map_err(DbError::sql(DURING))
+}
+
+/// If a lock is damaged, derives all from the strict dead letters again, and returns `true`. Those of late acks are lost.
+async fn rebuild_key_locks(connection: &mut SqliteConnection, clock: Timestamp) -> Result<bool, DbError> {
+    match key_locks::load(connection).await {
+        Err(DbError::Corrupt(reason)) => tracing::warn!(%reason, "rebuilding the key locks"),
+        intact => return intact.map(|_| false),
+    }
+
+    let query =
+        sqlx::query(SELECT_DEAD_HEADS.as_str()).bind(Timestamp::MAX.as_millis()).bind(clock.as_millis());
+    let mut locks = Vec::new();
+    for row in &query.fetch_all(&mut *connection).await.map_err(DbError::sql(DURING))? {
+        locks.push(KeyLock {
+            id: column::message_id(row, "id")?,
+            key: (column::parse(row, "target_service")?, column::text(row, "ordering_key")?),
+            attempt: None,
+            bytes: column::unsigned(row, "bytes")?,
+            locked_at: column::time(row, "processed_at")?,
+            expires_at: column::optional_time(row, "expires_at")?,
+        });
+    }
+
+    run(connection, "DELETE FROM key_locks").await?;
+    key_locks::insert(connection, &locks).await?;
+    Ok(true)
+}
+
+/// Gives a head to each key that has neither one nor a lock.
+async fn promote_heads(connection: &mut SqliteConnection) -> Result<(), DbError> {
+    let locks = KeyLocks::from(key_locks::load(connection).await?);
+    let query =
+        sqlx::query("SELECT DISTINCT target, ordering_key FROM deliveries WHERE ordering_key IS NOT NULL");
+
+    let mut keys: Vec<TargetKey> = Vec::new();
+    for row in &query.fetch_all(&mut *connection).await.map_err(DbError::sql(DURING))? {
+        keys.push((column::parse(row, "target")?, column::text(row, "ordering_key")?));
+    }
+    keys.retain(|key| !locks.is_locked(key));
+
+    let mut heads = deliveries::first_of_keys(connection, &keys).await?;
+    heads.retain_mut(DeliveryRow::promote);
+    deliveries::upsert(connection, &heads).await
 }
 
 /// Rebuilds the damaged rows of open messages, and returns these messages.
@@ -134,35 +190,31 @@ async fn rebuild_deliveries(
         run(connection, statement).await?;
     }
     let mut rebuilt = Vec::with_capacity(damaged.len());
-    let mut keys = Vec::new();
     for (id, seq) in &damaged {
         let query = sqlx::query(SELECT_WITHOUT_DELIVERY.as_str()).bind(id.as_slice()).bind(*seq);
         let row = query.fetch_optional(&mut *connection).await.map_err(DbError::sql(DURING))?;
         if let Some(row) = row {
             let mut delivery = read(&row, clock)?;
             rebuilt.push(delivery.id);
-            keys.extend(stay_behind_head(connection, &mut delivery).await?);
+            stay_behind_head(connection, &mut delivery).await?;
             deliveries::upsert(connection, &[delivery]).await?;
         }
     }
-    let mut heads = deliveries::first_of_keys(connection, &keys).await?;
-    heads.retain_mut(DeliveryRow::promote);
-    deliveries::upsert(connection, &heads).await?;
     Ok(rebuilt)
 }
 
-/// Keeps a rebuilt row from getting in front of the head of its key. Returns that key, if the row has one.
+/// Keeps a rebuilt row from getting in front of the head of its key.
 async fn stay_behind_head(
     connection: &mut SqliteConnection,
     delivery: &mut DeliveryRow,
-) -> Result<Option<TargetKey>, DbError> {
-    let Some(position) = &mut delivery.position else { return Ok(None) };
+) -> Result<(), DbError> {
+    let Some(position) = &mut delivery.position else { return Ok(()) };
     let key = (delivery.target.clone(), Arc::clone(&position.key));
-    let first = deliveries::first_of_keys(connection, std::slice::from_ref(&key)).await?.pop();
+    let first = deliveries::first_of_keys(connection, &[key]).await?.pop();
     if let Some(head) = first.and_then(|first| first.position).filter(|first| first.own_due.is_none()) {
         position.place = position.place.max(head.place + 1);
     }
-    Ok(Some(key))
+    Ok(())
 }
 
 /// Fails if the row of an open message is damaged. Names the message by its sequence number if the id is what is wrong.
@@ -217,7 +269,6 @@ pub(super) async fn rebuilt_delivery(
 fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
     let created_at = column::time(row, "created_at")?;
     let deliver_at = column::optional_time(row, "deliver_at")?;
-    let lifetime = column::time(row, "too_old_at")?.since(created_at);
     let mut delivery = DeliveryRow {
         id: column::message_id(row, "id")?,
         seq: column::get(row, "seq")?,
@@ -227,7 +278,7 @@ fn read(row: &SqliteRow, clock: Timestamp) -> Result<DeliveryRow, DbError> {
         created_at,
         due: deliver_at.map_or(clock, |at| at.max(clock)),
         expires_at: column::optional_time(row, "expires_at")?,
-        too_old_at: clock.plus(lifetime),
+        too_old_at: deliveries::renewed_too_old_at(created_at, column::time(row, "too_old_at")?, clock),
         attempt: column::get(row, "attempt")?,
         retry_count: 0,
         may_have_arrived: true,

@@ -21,7 +21,7 @@ use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::apply::{self, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
+use super::apply::{self, Effects, Load, MachineState, MessageLocations, WorkingSet, initial_summary};
 use super::changes::ChangeSet;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
@@ -182,7 +182,17 @@ impl Writer {
         let counters = machine.backlog.get(target).copied().unwrap_or_default();
         let waiting = counters.depth.saturating_sub(counters.in_flight);
         let head_due_at = machine.first_due(connection, set, target).await?;
-        Ok(head_due_at.map(|head_due_at| QueueStats { head_due_at, waiting }))
+        Ok(Some(QueueStats { head_due_at: head_due_at.unwrap_or(Timestamp::MAX), waiting }))
+    }
+
+    /// What counts towards the limits of a target's backlog. Forces no commit.
+    pub(super) async fn load(&self, target: &ServiceName) -> Result<Load, DbError> {
+        Ok(self.lock().await?.machine.load(target))
+    }
+
+    /// The dead letters that lock ordering keys, by target.
+    pub(super) async fn dead_heads(&self) -> Result<HashMap<ServiceName, Load>, DbError> {
+        Ok(self.lock().await?.machine.key_locks.dead_letters().clone())
     }
 
     /// When the first waiting message of each target became or becomes due. Forces no commit, because it is called up to 50 times

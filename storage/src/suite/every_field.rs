@@ -49,6 +49,8 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
         ordering_key: Some("\u{c4}da's \\ \"key\"".into()),
         extras: Some(Arc::new(Extras {
             keep_reply: true,
+            strict: false,
+            replaces: None,
             topic: Some(sender),
             publication_id: Some(id),
             saga: "pay".parse().ok().map(|step| SagaExtras {
@@ -130,7 +132,8 @@ pub async fn check_every_field(
     let keys = Vec::from_iter(idempotency);
     ensure_eq!(store.find_repeats(&keys, deadline).await?, [KeyUse::SameBody], "its idempotency key");
 
-    let held = Vec::from_iter(hold.map(|hold| HeldMessage { id, sender, hold, created_at }));
+    let key = message.ordering_key.clone().map(|key| (message.target.clone(), key));
+    let held = Vec::from_iter(hold.map(|hold| HeldMessage { id, sender, key, hold, created_at }));
     ensure_eq!(transactions.held(created_at.plus(HOUR), None, 10).await?, held, "its hold");
     Ok(message)
 }

@@ -244,7 +244,7 @@ pub(super) async fn tells_what_is_held_and_for_whom(harness: &Harness) -> CaseRe
         let id = message.id;
         let created_at = message.created_at;
         harness.accept(NewMessage { hold: Some(hold.clone()), ..message }).await?;
-        wanted.push(HeldMessage { id, sender: service("sender")?, hold, created_at });
+        wanted.push(HeldMessage { id, sender: service("sender")?, key: None, hold, created_at });
         harness.advance(SECOND).await?;
     }
     harness.send(10..12, "target").await?;

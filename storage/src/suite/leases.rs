@@ -24,7 +24,7 @@ impl Harness {
         found.ok_or_else(|| Failure::new(format!("message {id} has no summary")))
     }
 
-    async fn take_one(&self, target: &str) -> Result<Claimed, Failure> {
+    pub(super) async fn take_one(&self, target: &str) -> Result<Claimed, Failure> {
         self.take(target, 1).await?.pop().ok_or_else(|| Failure::new(format!("nothing to take for {target}")))
     }
 
@@ -316,5 +316,24 @@ pub(super) async fn a_message_that_expires_under_a_lease_may_have_arrived(harnes
             "its summary"
         );
     }
+    Ok(())
+}
+
+pub(super) async fn only_messages_without_retries_are_taken_as_exhausted(harness: &Harness) -> CaseResult {
+    let exhausted = harness.send_one("puller").await?;
+    harness.accept(NewMessage { max_retries: Some(1), ..harness.message(2, "sender", "puller")? }).await?;
+    harness.take("puller", 2).await?;
+    harness.send(3..4, "puller").await?;
+    harness.advance(LEASE).await?;
+    harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+
+    let take = Take { target: service("puller")?, count: 10, max_bytes: u64::MAX, lease: LEASE };
+    ensure_eq!(
+        harness.consumers.take_exhausted(take.clone(), 1, harness.deadline()).await?,
+        [],
+        "with a retry left"
+    );
+    let taken = harness.consumers.take_exhausted(take, 0, harness.deadline()).await?;
+    ensure_eq!(taken.iter().map(|one| one.message.id).collect::<Vec<_>>(), [exhausted], "without one");
     Ok(())
 }

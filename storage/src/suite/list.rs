@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
 use hub_core::id::MessageId;
-use hub_core::message::{Filter, MAX_PAGE_BYTES, Status};
+use hub_core::message::{Filter, ListOrder, MAX_PAGE_BYTES, Status};
 
 use super::fixtures::service;
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
@@ -184,5 +184,18 @@ pub(super) async fn shows_each_its_own(harness: &Harness) -> CaseResult {
     for limit in [1, 3, 7, 100] {
         ensure_eq!(harness.pages(&filter, limit).await?, wanted, "what one service may see");
     }
+    Ok(())
+}
+
+pub(super) async fn pages_oldest_first(harness: &Harness) -> CaseResult {
+    let sent = harness.send(0..5, "target").await?;
+    let filter =
+        Filter { target: Some(service("target")?), order: ListOrder::OldestFirst, ..Filter::default() };
+
+    let first = harness.store.list(&filter, None, 3).await?;
+    let second = harness.store.list(&filter, first.next, 3).await?;
+
+    let listed: Vec<_> = first.items.iter().chain(&second.items).map(|record| record.message.id).collect();
+    ensure_eq!((listed, second.next), (sent, None), "both pages");
     Ok(())
 }

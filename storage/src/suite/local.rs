@@ -75,6 +75,9 @@ impl<M: StateMachine> LocalReplicator<M> {
         let unknown = |error: &dyn std::fmt::Display| ProposeError::Unknown(error.to_string());
         let mut machine = self.machine.lock().await;
         let now = self.clock.now();
+        let first = self.stamper.first_command(term);
+        let unrequested = usize::from(first.is_some());
+        proposals.splice(..0, first);
         self.stamper.stamp(term, now, &mut proposals);
         let batch =
             decode_batch::<M::Command>(encode_batch(now, &proposals)).map_err(|error| unknown(&error))?;
@@ -86,6 +89,7 @@ impl<M: StateMachine> LocalReplicator<M> {
         replies
             .into_iter()
             .flatten()
+            .skip(unrequested)
             .map(|reply| {
                 let reply = M::Reply::decode(&reply.encode()).map_err(|error| unknown(&error))?;
                 Ok(Committed { index, reply })

@@ -6,6 +6,7 @@
 mod accept;
 mod archive;
 mod audit;
+mod blocked_keys;
 mod dead_groups;
 mod every_field;
 mod expedite;
@@ -173,6 +174,7 @@ pub fn cases() -> Vec<Case> {
         leases::an_ack_needs_an_open_message_that_was_handed_out,
         leases::a_deferral_passes_the_claim_to_the_consumer,
         leases::an_ack_may_overtake_its_deferral,
+        leases::only_messages_without_retries_are_taken_as_exhausted,
         leases::a_nack_needs_the_current_lease,
         leases::the_listener_hears_of_due_and_ended_messages,
         accept::a_full_backlog_makes_a_dead_letter_if_asked,
@@ -183,6 +185,14 @@ pub fn cases() -> Vec<Case> {
         order::a_head_and_its_successor_expire_in_one_sweep,
         order::a_held_message_takes_its_place_at_its_release,
         order::random_operations_keep_the_order_of_a_plain_list,
+        order::a_new_head_keeps_its_turn_before_later_messages,
+        blocked_keys::a_strict_dead_letter_is_replayed_in_its_place_until_it_is_discarded,
+        blocked_keys::no_age_or_retention_ends_a_strict_key,
+        blocked_keys::a_strict_dead_letter_blocks_its_key_only_until_its_ttl,
+        blocked_keys::one_correction_replaces_a_strict_dead_letter_in_a_full_backlog,
+        blocked_keys::after_a_late_ack_the_key_waits_for_the_ack_of_the_holder,
+        blocked_keys::after_a_late_ack_the_key_waits_no_longer_than_the_lease,
+        blocked_keys::blocked_keys_are_listed_with_their_causes,
         fairness::many_do_not_hold_up_few,
         operator::cancels_what_waits,
         operator::cancels_with_doubt,
@@ -205,6 +215,7 @@ pub fn cases() -> Vec<Case> {
         dead_groups::groups_by_cause,
         dead_groups::groups_only_the_newest,
         list::pages_newest_first,
+        list::pages_oldest_first,
         list::pages_are_bounded_in_bytes,
         list::filters,
         list::shows_each_its_own,

@@ -12,15 +12,15 @@ use hub_core::port::{AcceptMode, AckOutcome, Claimed, HoldResolution, Scheduled}
 use super::fixtures::{MAX_AGE, service};
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
 
-const TARGET: &str = "target";
+pub(super) const TARGET: &str = "target";
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Harness {
-    fn keyed(&self, number: u64, key: &str) -> Result<NewMessage, Failure> {
+    pub(super) fn keyed(&self, number: u64, key: &str) -> Result<NewMessage, Failure> {
         Ok(NewMessage { ordering_key: Some(key.into()), ..self.message(number, "sender", TARGET)? })
     }
 
-    async fn send_keyed(&self, number: u64, key: &str) -> Result<MessageId, Failure> {
+    pub(super) async fn send_keyed(&self, number: u64, key: &str) -> Result<MessageId, Failure> {
         Ok(self.accept(self.keyed(number, key)?).await?.id)
     }
 
@@ -35,7 +35,7 @@ impl Harness {
     }
 
     /// The open messages of a key, read in small pages.
-    async fn key_list(&self, key: &str) -> Result<Vec<MessageId>, Failure> {
+    pub(super) async fn key_list(&self, key: &str) -> Result<Vec<MessageId>, Failure> {
         let mut ids = Vec::new();
         let mut after = None;
         loop {
@@ -90,7 +90,6 @@ pub(super) async fn only_the_head_of_a_key_is_claimed(harness: &Harness) -> Case
 }
 
 pub(super) async fn a_message_behind_has_no_due_time_anywhere(harness: &Harness) -> CaseResult {
-    let accepted_at = harness.now();
     let head = harness.send_keyed(1, "a").await?;
     let behind = harness.send_keyed(2, "a").await?;
     let claim = harness.take(TARGET, 5).await?.pop().map(|one| one.claim);
@@ -115,8 +114,22 @@ pub(super) async fn a_message_behind_has_no_due_time_anywhere(harness: &Harness)
     );
 
     harness.ack(head).await?;
-    ensure_eq!(harness.get(behind).await?.retry_at, Some(accepted_at), "its due time as the head");
-    ensure_eq!(harness.store.head_wait_times().await?, [(service(TARGET)?, SECOND)], "waiting times");
+    ensure_eq!(harness.get(behind).await?.retry_at, Some(harness.now()), "its due time as the head");
+    ensure_eq!(harness.store.head_wait_times().await?, [(service(TARGET)?, Duration::ZERO)], "waiting times");
+    Ok(())
+}
+
+pub(super) async fn a_new_head_keeps_its_turn_before_later_messages(harness: &Harness) -> CaseResult {
+    let head = harness.send_keyed(1, "a").await?;
+    let behind = harness.send_keyed(2, "a").await?;
+    harness.take(TARGET, 1).await?;
+    harness.advance(SECOND).await?;
+    harness.send_one(TARGET).await?;
+    harness.advance(SECOND).await?;
+
+    harness.ack(head).await?;
+
+    ensure_eq!(sorted_ids(&harness.take(TARGET, 1).await?), [behind], "the next message");
     Ok(())
 }
 

@@ -225,6 +225,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             }),
         ),
         ("set_key_retention", Command::SetKeyRetention(Duration::from_secs(600))),
+        ("extend_leases", Command::ExtendLeases(Duration::from_secs(10))),
+        ("ack_v2", Command::Ack(vec![Ack { message: id(1), attempt: Some(2), reply: Some("[1]".into()) }])),
         ("claim_one", Command::ClaimOne(claim_one)),
         ("insert_v5", Command::Insert(with_key_and_extras())),
         ("settle_v2", Command::Settle(settlements_v2())),
@@ -232,8 +234,8 @@ fn commands() -> Vec<(&'static str, Command)> {
         (
             "ack",
             Command::Ack(vec![
-                Ack { message: id(1), reply: Some("[1]".into()) },
-                Ack { message: id(2), reply: None },
+                Ack { message: id(1), attempt: None, reply: Some("[1]".into()) },
+                Ack { message: id(2), attempt: None, reply: None },
             ]),
         ),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),

@@ -85,7 +85,7 @@ fn filter() -> impl Strategy<Value = Filter> {
                 created_after,
                 created_before,
                 dead_reason,
-                error: None,
+                ..Filter::default()
             }
         },
     )

@@ -12,7 +12,7 @@ use super::shared::{
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::control::Registration;
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{BodyFormat, DeliveryMode};
+use crate::registry::{BodyFormat, DeliveryMode, KeyOrdering};
 
 #[derive(Serialize, Deserialize)]
 struct RegisterV1 {
@@ -75,6 +75,10 @@ struct RegisterV7 {
     label: Option<Arc<str>>,
     is_own_secret: bool,
 }
+
+/// A registration with strict ordering.
+#[derive(Serialize, Deserialize)]
+struct RegisterV8(RegisterV7);
 
 impl From<&Registration> for RegisterV1 {
     fn from(registration: &Registration) -> Self {
@@ -169,6 +173,14 @@ impl From<RegisterV7> for Registration {
     }
 }
 
+impl From<RegisterV8> for Registration {
+    fn from(register: RegisterV8) -> Self {
+        let mut whole = Self::from(register.0);
+        whole.delivery.ordering = KeyOrdering::Strict;
+        whole
+    }
+}
+
 pub(super) fn encode(registration: &Registration) -> Envelope {
     let first = RegisterV1::from(registration);
     let check = HealthCheckV2::from(&registration.health_check);
@@ -181,17 +193,17 @@ pub(super) fn encode(registration: &Registration) -> Envelope {
     let label = registration.label.clone();
     let is_own_secret = registration.is_own_secret;
     let needs_v7 = body != BodyFormat::Envelope || label.is_some() || is_own_secret;
-    if needs_v7 || mode != DeliveryMode::Push {
+    let is_strict = registration.delivery.ordering == KeyOrdering::Strict;
+    if is_strict || needs_v7 || mode != DeliveryMode::Push {
         let fifth = RegisterV5 { second: RegisterV2 { first, check }, limits, transactions_path, options };
         let sixth = RegisterV6 { fifth, mode: mode.into() };
-        return if needs_v7 {
-            Envelope::required(
-                KIND_REGISTER,
-                7,
-                &RegisterV7 { sixth, body: body.into(), label, is_own_secret },
-            )
+        let seventh = RegisterV7 { sixth, body: body.into(), label, is_own_secret };
+        return if is_strict {
+            Envelope::required(KIND_REGISTER, 8, &RegisterV8(seventh))
+        } else if needs_v7 {
+            Envelope::required(KIND_REGISTER, 7, &seventh)
         } else {
-            Envelope::required(KIND_REGISTER, 6, &sixth)
+            Envelope::required(KIND_REGISTER, 6, &seventh.sixth)
         };
     }
     if !options.is_empty() {
@@ -224,6 +236,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Option<Registration>, CodecE
         (KIND_REGISTER, 5) => decode_body::<RegisterV5>(body)?.into(),
         (KIND_REGISTER, 6) => decode_body::<RegisterV6>(body)?.into(),
         (KIND_REGISTER, 7) => decode_body::<RegisterV7>(body)?.into(),
+        (KIND_REGISTER, 8) => decode_body::<RegisterV8>(body)?.into(),
         _ => return Ok(None),
     }))
 }

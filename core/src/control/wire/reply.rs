@@ -11,7 +11,9 @@ use super::job::JobV1;
 use super::record::RecordV1;
 use super::saga::{SagaRefusedV1, SagaV1};
 use super::schedule::{ScheduleRefusedV1, ScheduleV1};
-use super::service::{ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7};
+use super::service::{
+    ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7, ServiceV8,
+};
 use super::shared::{DeliveryModeV1, HealthCheckV2};
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
 use super::{KIND_REPLY, KIND_REPLY_TRANSACTION};
@@ -124,9 +126,13 @@ enum ReplyV1 {
     Saga(Box<SagaV1>),
     Schedule { schedule: Box<ScheduleV1>, created: bool },
     Fired(MessageId),
+    StrictService { service: Box<ServiceV8>, created: bool, secret: Option<Arc<str>> },
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
+    if let Some(strict) = ServiceV8::if_needed(service) {
+        return ReplyV1::StrictService { service: Box::new(strict), created, secret };
+    }
     if let Some(labelled) = ServiceV7::if_needed(service) {
         return ReplyV1::LabelledService { service: Box::new(labelled), created, secret };
     }
@@ -194,6 +200,9 @@ impl From<ReplyV1> for Reply {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::ServiceWithMode { service, created, secret } => {
+                Self::Service { service: Arc::new((*service).into()), created, secret }
+            }
+            ReplyV1::StrictService { service, created, secret } => {
                 Self::Service { service: Arc::new((*service).into()), created, secret }
             }
             ReplyV1::LabelledService { service, created, secret } => {

@@ -11,7 +11,7 @@ use super::shared::{
 };
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{InstanceId, ServiceName};
-use crate::registry::{BodyFormat, Instance, Pause, PauseCause, Secret, Service};
+use crate::registry::{BodyFormat, Instance, KeyOrdering, Pause, PauseCause, Secret, Service};
 use crate::time::Timestamp;
 
 #[derive(Serialize, Deserialize)]
@@ -321,12 +321,13 @@ pub(super) struct ServiceV7 {
 impl ServiceV7 {
     /// `None` if an earlier version can express it.
     pub(super) fn if_needed(service: &Service) -> Option<Self> {
-        let body = service.delivery.body;
-        (body != BodyFormat::Envelope || service.label.is_some()).then(|| Self {
-            sixth: service.into(),
-            body: body.into(),
-            label: service.label.clone(),
-        })
+        (service.delivery.body != BodyFormat::Envelope || service.label.is_some()).then(|| service.into())
+    }
+}
+
+impl From<&Service> for ServiceV7 {
+    fn from(service: &Service) -> Self {
+        Self { sixth: service.into(), body: service.delivery.body.into(), label: service.label.clone() }
     }
 }
 
@@ -339,9 +340,30 @@ impl From<ServiceV7> for Service {
     }
 }
 
+/// A service with strict ordering.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ServiceV8(ServiceV7);
+
+impl ServiceV8 {
+    /// `None` if an earlier version can express it.
+    pub(super) fn if_needed(service: &Service) -> Option<Self> {
+        service.is_strict().then(|| Self(service.into()))
+    }
+}
+
+impl From<ServiceV8> for Service {
+    fn from(service: ServiceV8) -> Self {
+        let mut whole = Self::from(service.0);
+        whole.delivery.ordering = KeyOrdering::Strict;
+        whole
+    }
+}
+
 /// A service as snapshots store it.
 pub(super) fn encode(service: &Service) -> Envelope {
-    if let Some(labelled) = ServiceV7::if_needed(service) {
+    if let Some(strict) = ServiceV8::if_needed(service) {
+        Envelope::required(KIND_SNAPSHOT_SERVICE, 8, &strict)
+    } else if let Some(labelled) = ServiceV7::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 7, &labelled)
     } else if let Some(with_mode) = ServiceV6::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 6, &with_mode)
@@ -369,6 +391,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Service, CodecError> {
         5 => decode_body::<ServiceV5>(body)?.into(),
         6 => decode_body::<ServiceV6>(body)?.into(),
         7 => decode_body::<ServiceV7>(body)?.into(),
+        8 => decode_body::<ServiceV8>(body)?.into(),
         version => return Err(CodecError::Unknown { kind: envelope.kind, version }),
     })
 }

@@ -11,7 +11,7 @@ use crate::control::Member;
 use crate::delivery::RetryPolicy;
 use crate::id::NodeId;
 use crate::registry::{
-    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat,
+    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat, KeyOrdering,
 };
 use crate::time::Timestamp;
 
@@ -195,6 +195,7 @@ impl From<DeliveryV1> for DeliverySettings {
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
             body: BodyFormat::Envelope,
+            ordering: KeyOrdering::SkipDeadLetters,
         }
     }
 }

@@ -10,6 +10,7 @@ mod labels;
 mod sagas;
 mod schedules;
 mod service_options;
+mod strict;
 mod topics;
 mod transaction;
 
@@ -30,7 +31,8 @@ use hub_core::delivery::RetryPolicy;
 use hub_core::id::{InstanceId, NodeId, RequestId, ServiceName};
 use hub_core::port::{Entry, MemoryMachine as _, Submitted};
 use hub_core::registry::{
-    BodyFormat, CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, Secret, Service,
+    BodyFormat, CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, KeyOrdering, Secret,
+    Service,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -70,6 +72,7 @@ fn registration() -> Registration {
             rate_per_second: None,
             idempotency_key: KeyFormat::Bare,
             body: BodyFormat::Envelope,
+            ordering: KeyOrdering::SkipDeadLetters,
             mode: hub_core::registry::DeliveryMode::Push,
         },
         retry: RetryPolicy {
@@ -488,7 +491,11 @@ fn golden(name: &str, make: impl FnOnce() -> Vec<u8>) -> Bytes {
 #[test]
 fn commands_of_every_release_are_read() {
     let all = commands().into_iter().chain(breaker_commands()).chain(transaction::commands());
-    let all = all.chain(decisions::commands()).chain(topics::commands()).chain(labels::commands());
+    let all = all
+        .chain(decisions::commands())
+        .chain(topics::commands())
+        .chain(labels::commands())
+        .chain(strict::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
@@ -512,6 +519,7 @@ fn replies_of_every_release_are_read() {
     let all = all
         .chain(topics::replies())
         .chain(labels::replies())
+        .chain(strict::replies())
         .chain(sagas::replies())
         .chain(schedules::replies());
     for (name, expected) in

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::id::ServiceName;
-use hub_core::port::{Backlog, Clock, MessageStore, StoreError};
+use hub_core::message::BlockedKeyCount;
+use hub_core::port::{Backlog, Clock, ConsumerQueue, MessageStore, StoreError};
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -32,6 +33,8 @@ const MAX_LABELS: usize = 1_000;
 pub struct Ports {
     /// The messages.
     pub store: Arc<dyn MessageStore>,
+    /// Their ordering keys.
+    pub queue: Arc<dyn ConsumerQueue>,
     /// The leadership of the group that reports for the cluster.
     pub leadership: watch::Receiver<LeaderView>,
     /// The control state.
@@ -82,7 +85,13 @@ impl BacklogGauges {
         let backlogs = self.ports.store.backlogs().await?;
         let waits = self.ports.store.head_wait_times().await?;
         let services = self.ports.registry.borrow().services.clone();
-        Ok(sum_by_label(&self.labels, &backlogs, &waits, |service| services.contains_key(service)))
+        let mut counts =
+            sum_by_label(&self.labels, &backlogs, &waits, |service| services.contains_key(service));
+
+        for BlockedKeyCount { target, keys, .. } in self.ports.queue.blocked_key_counts().await? {
+            counts.entry(self.labels.label(&target).to_owned()).or_default().blocked_keys += keys;
+        }
+        Ok(counts)
     }
 }
 
@@ -115,6 +124,7 @@ fn poll_interval(took: Duration) -> Duration {
 struct Counts {
     open: u64,
     dead: u64,
+    blocked_keys: u64,
     oldest_due: Duration,
 }
 
@@ -147,6 +157,7 @@ fn sum_by_label(
 struct Gauges {
     open: IntGaugeVec,
     dead: IntGaugeVec,
+    blocked_keys: IntGaugeVec,
     oldest_due: GaugeVec,
     update_lock: Mutex<()>,
 }
@@ -165,6 +176,13 @@ impl Gauges {
             )?,
             dead: IntGaugeVec::new(
                 opts("hub_service_dead_letters", "Dead letters (messages that were given up), by service"),
+                &by_service,
+            )?,
+            blocked_keys: IntGaugeVec::new(
+                opts(
+                    "hub_service_blocked_keys",
+                    "Ordering keys behind a dead letter, or for over a minute behind a lease or retries, by service",
+                ),
                 &by_service,
             )?,
             oldest_due: GaugeVec::new(
@@ -186,12 +204,14 @@ impl Gauges {
         let _guard = self.update_lock.lock();
         self.open.reset();
         self.dead.reset();
+        self.blocked_keys.reset();
         self.oldest_due.reset();
         let whole = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         for (service, count) in counts {
             let label = [service.as_str()];
             self.open.with_label_values(&label).set(whole(count.open));
             self.dead.with_label_values(&label).set(whole(count.dead));
+            self.blocked_keys.with_label_values(&label).set(whole(count.blocked_keys));
             let oldest: Gauge = self.oldest_due.with_label_values(&label);
             oldest.set(count.oldest_due.as_secs_f64());
         }
@@ -203,12 +223,19 @@ struct GaugeCollector(Arc<Gauges>);
 
 impl Collector for GaugeCollector {
     fn desc(&self) -> Vec<&Desc> {
-        [self.0.open.desc(), self.0.dead.desc(), self.0.oldest_due.desc()].concat()
+        [self.0.open.desc(), self.0.dead.desc(), self.0.blocked_keys.desc(), self.0.oldest_due.desc()]
+            .concat()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _guard = self.0.update_lock.lock();
-        [self.0.open.collect(), self.0.dead.collect(), self.0.oldest_due.collect()].concat()
+        [
+            self.0.open.collect(),
+            self.0.dead.collect(),
+            self.0.blocked_keys.collect(),
+            self.0.oldest_due.collect(),
+        ]
+        .concat()
     }
 }
 
@@ -221,7 +248,7 @@ mod tests {
     }
 
     fn counts(open: u64, dead: u64, seconds: u64) -> Counts {
-        Counts { open, dead, oldest_due: Duration::from_secs(seconds) }
+        Counts { open, dead, blocked_keys: 0, oldest_due: Duration::from_secs(seconds) }
     }
 
     #[test]

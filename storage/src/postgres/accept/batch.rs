@@ -26,11 +26,13 @@ pub(super) enum RowOutcome {
     BacklogFull(BacklogBound),
     /// The server cannot store one of its texts.
     Unstorable,
+    /// The message that it replaces is no dead letter.
+    NotReplaceable,
 }
 
 impl RowOutcome {
     pub(super) const fn is_rejection(&self) -> bool {
-        matches!(self, Self::KeyReused | Self::BacklogFull(_) | Self::Unstorable)
+        matches!(self, Self::KeyReused | Self::BacklogFull(_) | Self::Unstorable | Self::NotReplaceable)
     }
 }
 
@@ -181,6 +183,7 @@ fn accept_result(row: &PendingRow, retry_after: Duration) -> AcceptResult {
         Some(RowOutcome::KeyReused) => Err(AcceptRefusal::KeyReused),
         Some(RowOutcome::BacklogFull(bound)) => Err(backlog_full(&message.target, *bound, retry_after)),
         Some(RowOutcome::Unstorable) => Err(AcceptRefusal::Unstorable),
+        Some(RowOutcome::NotReplaceable) => Err(AcceptRefusal::NotReplaceable),
         // This happens only in an atomic batch that was refused before it was written.
         None => Err(AcceptRefusal::BatchRefused),
     }

@@ -19,7 +19,7 @@ use crate::postgres::error::PgError;
 use crate::postgres::inner::Inner;
 use crate::postgres::load::Load;
 use crate::postgres::session::{Isolation, Purpose};
-use crate::postgres::{DeadLetterNotice, Outgoing};
+use crate::postgres::{DeadLetterNotice, Outgoing, commands};
 
 /// The backoff before a statement is repeated.
 const RETRY_BACKOFF_MS: u64 = 50;
@@ -87,9 +87,10 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
     let mut loads = inner.loads.read(&inner.work, &near, limits, now, deadline).await?;
     let mut full = Vec::new();
     for (at, row) in batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none()) {
-        let limits = match row.mode {
-            AcceptMode::Always => BacklogLimits::NONE,
-            _ => limits.for_sender(inner.fair_queues.is_light_sender(&row.message)),
+        let limits = if row.mode == AcceptMode::Always || row.message.ignores_backlog_limits() {
+            BacklogLimits::NONE
+        } else {
+            limits.for_sender(inner.fair_queues.is_light_sender(&row.message))
         };
         if let Some(load) = loads.get_mut(&row.message.target)
             && let Some(bound) = load.try_admit(&limits, &row.message)
@@ -243,11 +244,29 @@ async fn try_write(
                 return Err(PgError::Rejected { during, code, reason: "it changed meanwhile".to_owned() });
             }
         }
+        outcomes.extend(new.iter().map(|id| (*id, RowOutcome::Inserted)));
+
+        for PendingRow { message, .. } in batch.open() {
+            if let Some(dead) = message.replaces()
+                && new.contains(&message.id.0)
+                && !commands::replace(
+                    guard.connection(),
+                    &*inner.ports.clock,
+                    dead,
+                    message.id,
+                    shard.number,
+                    deadline,
+                )
+                .await?
+            {
+                outcomes.insert(message.id.0, RowOutcome::NotReplaceable);
+            }
+        }
+
         let refused = batch.has_rejection() || outcomes.values().any(RowOutcome::is_rejection);
         if batch.atomic && refused {
             guard.roll_back().await?;
         }
-        outcomes.extend(new.into_iter().map(|id| (id, RowOutcome::Inserted)));
         Ok(outcomes)
     };
     let done = work.await;

@@ -66,6 +66,9 @@ pub(super) async fn accept(
     if let Some(fault) = inner.work.fail_fast_error() {
         return Err(fault.into());
     }
+    // A replacement needs a transaction.
+    let mode =
+        if messages.iter().any(|message| message.replaces().is_some()) { AcceptMode::Atomic } else { mode };
     let joins_key = messages.iter().any(|message| message.ordering_key.is_some() && message.hold.is_none());
     let mut queued = Vec::new();
     let mut failed = None;

@@ -38,7 +38,7 @@ const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(4854, 3)";
 const HAS_ONLY_COPIED_ROWS: &str = "SELECT count(*) = (SELECT messages FROM store_copy) FROM messages";
 const FINISH_COPY: &str = "UPDATE store_copy SET finished_at = coalesce(finished_at, hub_now()) \
      WHERE cluster = $1 AND node = $2 AND entry = $3 AND copied_at IS NOT NULL";
-const TRUNCATE_ALL: &str = "TRUNCATE messages, attempts, deliveries, key_marks, endings, idempotency, backlog, audit, held, archive, store_copy";
+const TRUNCATE_ALL: &str = "TRUNCATE messages, attempts, deliveries, key_marks, key_locks, endings, idempotency, backlog, audit, held, archive, store_copy";
 
 /// Why a copy into a database failed.
 #[derive(Debug, thiserror::Error)]

@@ -1,16 +1,23 @@
 -- Ends open messages as delivered that were claimed at least once, whoever holds them now. Without a claim, the ack is a new
--- attempt. $1 is the shard of the counters, and $4 the cluster's time.
+-- attempt. $1 is the shard of the counters, and $4 the cluster's time. After the ack of an earlier attempt, the ordering key
+-- waits for the current lease.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now),
 gone AS (
-    DELETE FROM deliveries d USING unnest($2::uuid[], $3::text[]) AS u(id, reply) CROSS JOIN moment n
+    DELETE FROM deliveries d USING unnest($2::uuid[], $3::text[], $5::int8[]) AS u(id, reply, attempt) CROSS JOIN moment n
     WHERE d.id = ANY (ARRAY[u.id]) AND d.attempt > 0
     RETURNING d.id, d.target, d.retry_count, d.may_have_arrived, d.bytes, d.owner, d.ordering_key, u.reply, n.now,
+        u.attempt < d.attempt AS is_late, d.lease_end,
         d.attempt + (d.owner IS NULL)::int AS attempt, greatest(hub_millis(n.now) - hub_millis(d.claimed_at), 0) AS duration_ms
 ),
 ended AS (
     UPDATE messages m SET status = 'delivered', processed_at = g.now, retry_count = g.retry_count, attempt = g.attempt,
         may_have_arrived = g.may_have_arrived, error_message = NULL
     FROM gone g WHERE m.id = ANY (ARRAY[g.id])
+),
+locked AS (
+    INSERT INTO key_locks (id, target, ordering_key, attempt, bytes, locked_at, expires_at)
+    SELECT g.id, g.target, g.ordering_key, g.attempt, g.bytes, g.now, g.lease_end FROM gone g
+    WHERE g.is_late AND g.lease_end > g.now AND g.ordering_key IS NOT NULL
 ),
 noted AS (
     INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, response)

@@ -9,13 +9,20 @@ input AS MATERIALIZED (
 gone AS (
     DELETE FROM deliveries d USING input i WHERE d.id = ANY (ARRAY[i.id]) AND d.owner = i.owner AND d.attempt = i.attempt
     RETURNING d.id, d.target, d.retry_count, d.may_have_arrived, d.error_message, d.bytes, i.attempt, i.status, i.reason, i.error,
-        i.unanswered, i.has_attempt, i.owner, d.ordering_key, {attempt_inputs}
+        i.unanswered, i.has_attempt, i.owner, d.ordering_key, d.expires_at, {attempt_inputs}
 ),
 ended AS (
     UPDATE messages m SET status = g.status, processed_at = n.now, retry_count = g.retry_count, attempt = g.attempt,
         may_have_arrived = g.may_have_arrived OR g.unanswered, dead_reason = g.reason,
         error_message = CASE WHEN g.status = 'delivered' THEN g.error ELSE coalesce(g.error, g.error_message) END
     FROM gone g CROSS JOIN moment n WHERE m.id = ANY (ARRAY[g.id])
+    RETURNING g.id, g.target, g.ordering_key, g.bytes, g.expires_at, n.now,
+        CASE WHEN g.status = 'dead_letter' THEN m.extras::json ->> 'strict' = 'true' END AS locks_key
+),
+locked AS (
+    INSERT INTO key_locks (id, target, ordering_key, bytes, locked_at, expires_at)
+    SELECT e.id, e.target, e.ordering_key, e.bytes, e.now, e.expires_at FROM ended e WHERE e.locks_key
+    RETURNING target, bytes
 ),
 rare AS (
     INSERT INTO endings (id, target, status, ended_at)
@@ -29,7 +36,9 @@ noted AS (
 ),
 counted AS (
     INSERT INTO backlog AS b (target, slot, depth, bytes, in_flight, delivered_total, dead_letters, touched_at)
-    SELECT g.target, $1::int8, -count(*), -sum(g.bytes), -count(*), count(*) FILTER (WHERE g.status = 'delivered'),
+    SELECT g.target, $1::int8, (SELECT count(*) FROM locked l WHERE l.target = g.target) - count(*),
+        (SELECT coalesce(sum(l.bytes), 0) FROM locked l WHERE l.target = g.target) - sum(g.bytes),
+        -count(*), count(*) FILTER (WHERE g.status = 'delivered'),
         count(*) FILTER (WHERE g.status = 'dead_letter'), max(n.now)
     FROM gone g CROSS JOIN moment n GROUP BY g.target
     ON CONFLICT (target, slot) DO UPDATE SET depth = b.depth + excluded.depth,

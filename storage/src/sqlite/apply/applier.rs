@@ -13,6 +13,7 @@ use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::Effects;
+use super::key_locks::{KeyLocks, Load};
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
@@ -46,6 +47,7 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) is_marked_v0_3: bool,
     /// `None` until the database has the tables of version 0.4.
     pub(in crate::sqlite) retention: Option<Retention>,
+    pub(in crate::sqlite) key_locks: KeyLocks,
 }
 
 /// How an open message ends.
@@ -71,6 +73,8 @@ pub(super) struct Applier<'a> {
     pub(super) effects: Effects,
     /// The ordering keys that have gained or lost a message in the current entry.
     pub(super) touched_keys: BTreeSet<TargetKey>,
+    /// The messages that have locked or unlocked their keys in the current entry.
+    pub(super) changed_locks: BTreeSet<MessageId>,
 }
 
 impl Applier<'_> {
@@ -124,6 +128,10 @@ impl Applier<'_> {
     pub(super) fn end(&mut self, id: MessageId, final_state: FinalState) -> bool {
         let clock = self.clock();
         let Some(delivery) = self.set.replace_delivery(id, None, clock) else { return false };
+        if final_state.status == Status::DeadLetter && delivery.is_strict() {
+            self.lock_key(&delivery, None, delivery.expires_at);
+        }
+
         let Some(cached) = self.set.get_mut(id) else { return false };
         let update = RowUpdate {
             seq: cached.seq,
@@ -270,7 +278,19 @@ impl MachineState {
         let counters = changed
             .into_iter()
             .filter_map(|target| self.backlog.get(&target).map(|counters| (target, *counters)));
-        Self { backlog: counters.collect(), first_due_bounds: HashMap::new(), ..*self }
+        Self {
+            backlog: counters.collect(),
+            first_due_bounds: HashMap::new(),
+            key_locks: KeyLocks::default(),
+            ..*self
+        }
+    }
+
+    /// What counts towards the limits of a target's backlog.
+    pub(in crate::sqlite) fn load(&self, target: &ServiceName) -> Load {
+        let open = self.backlog.get(target).copied().unwrap_or_default();
+        let dead = self.key_locks.dead_letters().get(target).copied().unwrap_or_default();
+        Load { count: open.depth + dead.count, bytes: open.bytes + dead.bytes }
     }
 
     /// Records that a message of the target now waits, until `due` and then in the queue.

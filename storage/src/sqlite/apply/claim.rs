@@ -115,6 +115,18 @@ impl Applier<'_> {
         Ok(expired.len())
     }
 
+    /// Makes every consumer's lease last at least this long from now.
+    pub(super) async fn extend_leases(&mut self, min_lease: Duration) -> Result<(), DbError> {
+        let until = self.clock().plus(min_lease);
+        for id in self.scanner().expired_leases(until, u32::MAX).await? {
+            let lease = self.set.delivery(id).and_then(|delivery| delivery.lease);
+            if lease.is_some_and(|lease| lease.owner == NodeId::CONSUMER) {
+                self.extend(id, until);
+            }
+        }
+        Ok(())
+    }
+
     async fn claim_for_target(
         &mut self,
         target: &ServiceName,

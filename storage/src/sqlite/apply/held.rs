@@ -11,7 +11,7 @@ use super::applier::Applier;
 use crate::sqlite::column;
 use crate::sqlite::command::{HoldDecision, PruneArchive, Sweep};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries::DeliveryRow;
+use crate::sqlite::table::deliveries::{DeliveryRow, renewed_too_old_at};
 use crate::sqlite::table::messages::RowUpdate;
 
 /// Held messages that have expired.
@@ -53,7 +53,7 @@ impl Applier<'_> {
             created_at: state.created_at,
             due: state.deliver_at.map_or(clock, |at| at.max(clock)),
             expires_at: state.expires_at,
-            too_old_at: clock.plus(state.too_old_at.since(state.created_at)),
+            too_old_at: renewed_too_old_at(state.created_at, state.too_old_at, clock),
             attempt: 0,
             retry_count: 0,
             may_have_arrived: false,

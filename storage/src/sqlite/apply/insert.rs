@@ -4,25 +4,19 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, DeadReason};
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits};
 use hub_core::time::Timestamp;
 
 use super::applier::Applier;
+use super::key_locks::Load;
 use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
 use crate::sqlite::table::idempotency::{KeyRow, scoped_key};
 use crate::sqlite::table::messages::{MessageState, RowUpdate};
-
-/// The load of the earlier messages in a batch.
-#[derive(Clone, Copy, Default)]
-struct PendingLoad {
-    count: u64,
-    bytes: u64,
-}
 
 type AcceptResult = Result<Accepted, AcceptRefusal>;
 
@@ -67,7 +61,7 @@ impl Applier<'_> {
             .or_else(|| {
                 trimmed.contains(&message.id).then(|| Ok(accepted(message, message.created_at, false)))
             })
-            .or_else(|| self.check_backlog_limits(message, limits, PendingLoad::default()).map(Err));
+            .or_else(|| self.check_new(message, limits, Load::default()).map(Err));
         match result {
             None => {
                 self.effects.record_inserted(self.node, &item);
@@ -99,18 +93,18 @@ impl Applier<'_> {
             }
             let key = message.idempotency.as_ref();
             let earlier = key.and_then(|key| keys.get(&(&key.caller, &key.key)).map(|first| (key, first)));
-            let before: PendingLoad = pending.get(&message.target).copied().unwrap_or_default();
+            let before: Load = pending.get(&message.target).copied().unwrap_or_default();
             let rejection = match (self.check_duplicate(message), earlier) {
                 (Some(result), _) => result.err(),
                 (None, Some((key, first))) => (*first != key.fingerprint).then_some(AcceptRefusal::KeyReused),
                 (None, None) => {
-                    let rejection = self.check_backlog_limits(message, &limits, before);
+                    let rejection = self.check_new(message, &limits, before);
                     if rejection.is_none() {
                         ids.insert(message.id);
                         keys.extend(key.map(|key| ((&key.caller, &key.key), key.fingerprint)));
                         if message.hold.is_none() {
                             let bytes = before.bytes + message.bytes();
-                            pending.insert(&message.target, PendingLoad { count: before.count + 1, bytes });
+                            pending.insert(&message.target, Load { count: before.count + 1, bytes });
                         }
                     }
                     rejection
@@ -147,16 +141,18 @@ impl Applier<'_> {
     }
 
     /// Why a new message cannot be accepted after those in `before`.
-    fn check_backlog_limits(
-        &self,
-        message: &NewMessage,
-        limits: &BacklogLimits,
-        before: PendingLoad,
-    ) -> Option<AcceptRefusal> {
+    fn check_new(&self, message: &NewMessage, limits: &BacklogLimits, before: Load) -> Option<AcceptRefusal> {
+        if message.replaces().is_some_and(|dead| self.status(dead) != Some(Status::DeadLetter)) {
+            return Some(AcceptRefusal::NotReplaceable);
+        }
+        if message.ignores_backlog_limits() {
+            return None;
+        }
+
         let target = &message.target;
-        let counters = self.machine.backlog.get(target).copied().unwrap_or_default();
-        let depth = counters.depth.saturating_add(before.count);
-        let bytes = counters.bytes.saturating_add(before.bytes);
+        let load = self.machine.load(target);
+        let depth = load.count.saturating_add(before.count);
+        let bytes = load.bytes.saturating_add(before.bytes);
         let bound = limits.exceeded_bound(depth, bytes, message.bytes(), self.backlog_age(target, limits))?;
         Some(AcceptRefusal::BacklogFull { target: target.clone(), bound, retry_after: Duration::ZERO })
     }
@@ -171,6 +167,10 @@ impl Applier<'_> {
         // A held message has no delivery row, and does not count towards a backlog.
         let delivery =
             message.hold.is_none().then(|| self.new_delivery(&message, seq, claim.as_ref(), virtual_time));
+        if let Some(dead) = message.replaces() {
+            self.discard(dead, RequestId(message.id.0));
+        }
+
         self.set.insert(response.id, CachedMessage::new(seq, message, delivery));
         self.mark_dirty(response.id);
         response
@@ -240,7 +240,11 @@ impl Applier<'_> {
             position: None,
         };
         if lease.is_none() {
-            self.enqueue(&mut delivery, message.ordering_key.clone());
+            let key = message.ordering_key.clone();
+            match message.replaces() {
+                Some(dead) => self.enqueue_instead_of(dead, &mut delivery, key),
+                None => self.enqueue(&mut delivery, key),
+            }
         }
         self.update_counters(&message.target, |counters| {
             counters.depth += 1;

@@ -55,6 +55,7 @@ impl ReadSet {
                 Command::Insert(insert) => {
                     for item in &insert.items {
                         reads.messages.extend(seen.insert(item.message.id).then_some(item.message.id));
+                        reads.messages.extend(item.message.replaces().filter(|dead| seen.insert(*dead)));
                         if let Some(key) = &item.message.idempotency {
                             let name = scoped_key(key);
                             reads.keys.extend(keys.insert(name.clone()).then_some(name));
@@ -80,6 +81,7 @@ impl ReadSet {
                 }
                 Command::Claim(_)
                 | Command::Take { .. }
+                | Command::ExtendLeases(_)
                 | Command::Sweep(_)
                 | Command::TrimHistory(_)
                 | Command::SetKeyRetention(_)

@@ -7,6 +7,7 @@ mod claim;
 mod held;
 mod index;
 mod insert;
+mod key_locks;
 mod load;
 mod operator;
 mod order;
@@ -32,6 +33,7 @@ use super::error::DbError;
 use super::write_connection::WriteConnection;
 
 pub(super) use applier::MachineState;
+pub(super) use key_locks::{KeyLocks, Load};
 pub(super) use overlay::{MessageLocations, initial_summary};
 pub(super) use working_set::WorkingSet;
 
@@ -108,6 +110,7 @@ pub(super) async fn entries(
         node,
         effects: Effects::default(),
         touched_keys: BTreeSet::new(),
+        changed_locks: BTreeSet::new(),
     };
     applier.load(&entries).await?;
     let mut replies = Vec::with_capacity(entries.len());
@@ -132,6 +135,11 @@ pub(super) async fn entries(
                     Reply::Claimed(applier.take(take, aging_interval).await?)
                 }
                 Command::Ack(acks) => Reply::Acked(acks.into_iter().map(|ack| applier.ack(ack)).collect()),
+                Command::ExtendLeases(by) => {
+                    applier.upgrade_to_v0_4().await?;
+                    applier.extend_leases(by).await?;
+                    Reply::Settled(Vec::new())
+                }
                 Command::Sweep(sweep) => Reply::Swept(applier.sweep(sweep).await?),
                 Command::Audit(records) => {
                     applier.set.audits.extend(records);
@@ -166,6 +174,7 @@ pub(super) async fn entries(
                 Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });
         }
+        applier.write_key_locks().await?;
         applier.promote_heads().await?;
         replies.push(entry_replies);
     }

@@ -8,7 +8,7 @@ use hub_core::port::{CancelOutcome, DeadLetterOutcome};
 use super::applier::{Applier, FinalState, decrease};
 use crate::sqlite::column::blob;
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::deliveries::DeliveryRow;
+use crate::sqlite::table::deliveries::{DeliveryRow, renewed_too_old_at};
 use crate::sqlite::table::messages::RowUpdate;
 
 impl Applier<'_> {
@@ -91,7 +91,7 @@ impl Applier<'_> {
             due: clock,
             expires_at: state.expires_at,
             // A replayed message gets its full lifetime again.
-            too_old_at: clock.plus(state.too_old_at.since(state.created_at)),
+            too_old_at: renewed_too_old_at(state.created_at, state.too_old_at, clock),
             attempt: state.attempt,
             retry_count: 0,
             may_have_arrived: state.may_have_arrived,
@@ -112,7 +112,7 @@ impl Applier<'_> {
             last_request: Some(request.0),
         });
         self.update_counters(&delivery.target, |counters| decrease(&mut counters.dead_letters, 1));
-        self.enqueue(&mut delivery, key);
+        self.enqueue_instead_of(id, &mut delivery, key);
         self.reopen(delivery);
         DeadLetterOutcome::Done(next)
     }
@@ -143,6 +143,7 @@ impl Applier<'_> {
         });
         let target = state.target.clone();
         self.mark_dirty(id);
+        self.unlock_key(id);
         self.update_counters(&target, |counters| decrease(&mut counters.dead_letters, 1));
         DeadLetterOutcome::Done(next)
     }

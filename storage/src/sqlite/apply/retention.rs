@@ -26,6 +26,15 @@ impl Applier<'_> {
         self.machine.retention.unwrap_or_default()
     }
 
+    /// Whether the log has had an entry that only version 0.4 can apply.
+    pub(super) const fn is_v0_4(&self) -> bool {
+        self.machine.retention.is_some()
+    }
+
+    pub(super) async fn upgrade_to_v0_4(&mut self) -> Result<(), DbError> {
+        if self.is_v0_4() { Ok(()) } else { self.store_retention(Retention::default()).await }
+    }
+
     pub(super) async fn trim_history(&mut self, trim: TrimHistory) -> Result<SweepReport, DbError> {
         self.flush().await?;
         let before = self.retention();

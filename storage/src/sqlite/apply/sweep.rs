@@ -48,6 +48,7 @@ impl Applier<'_> {
     pub(super) async fn sweep(&mut self, sweep: Sweep) -> Result<SweepReport, DbError> {
         let clock = self.clock();
         let expired_leases = self.expire_leases(sweep.limit).await?;
+        let expired_locks = self.expire_key_locks(sweep.limit);
         self.flush().await?;
         let overdue = sqlx::query(SELECT_OVERDUE.as_str()).bind(clock.as_millis()).bind(sweep.limit);
         let ended = self.load_deliveries(overdue).await?;
@@ -61,7 +62,7 @@ impl Applier<'_> {
         let pruned = self.prune(clock.minus(sweep.retention), sweep.limit).await?;
         report.pruned = u64::try_from(pruned).unwrap_or(u64::MAX);
         let keys = self.prune_keys(clock.minus(self.retention().keys), sweep.limit).await?;
-        if self.machine.retention.is_some() {
+        if self.is_v0_4() {
             tombstones::prune(
                 self.connection.transaction().await?.sql(),
                 clock.minus(sweep.retention),
@@ -71,7 +72,7 @@ impl Applier<'_> {
         }
 
         let full = |count: usize| u32::try_from(count).unwrap_or(u32::MAX) >= sweep.limit;
-        let counts = [expired_leases, ended.len(), held, pruned, keys];
+        let counts = [expired_leases, expired_locks, ended.len(), held, pruned, keys];
         report.more = sweep.limit > 0 && counts.into_iter().any(full);
         let next: Option<i64> = sqlx::query_scalar(SELECT_NEXT_END)
             .fetch_one(self.connection.lock().await?.sql())

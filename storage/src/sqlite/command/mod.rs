@@ -36,6 +36,7 @@ const KIND_TAKE: Kind = 115;
 const KIND_ACK: Kind = 116;
 const KIND_TRIM_HISTORY: Kind = 117;
 const KIND_SET_KEY_RETENTION: Kind = 118;
+const KIND_EXTEND_LEASES: Kind = 119;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +62,8 @@ pub enum Command {
     },
     /// End messages whose consumers have done the work. Needs the formats of version 0.3.
     Ack(Vec<Ack>),
+    /// Make every consumer's lease last at least this long from now. Answers `Settled`. Needs the formats of version 0.4.
+    ExtendLeases(Duration),
     /// End attempts.
     Settle(Vec<Settlement>),
     /// End messages that have expired or are too old, and delete data past its retention.
@@ -271,6 +274,10 @@ impl codec::Command for Command {
             Self::Take { take, aging_interval } => {
                 Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
             }
+            Self::ExtendLeases(by) => Envelope::required(KIND_EXTEND_LEASES, 1, &wire::millis(*by)),
+            Self::Ack(acks) if acks.iter().any(|ack| ack.attempt.is_some()) => {
+                Envelope::required(KIND_ACK, 2, &wire::AcksV2::of(acks))
+            }
             Self::Ack(acks) => Envelope::required(KIND_ACK, 1, &wire::AcksV1::of(acks)),
             Self::Settle(all) if needs_settle_v2(all) => {
                 Envelope::required(KIND_SETTLE, 2, &wire::SettleV2::of(all))
@@ -321,6 +328,8 @@ impl codec::Command for Command {
             (KIND_SETTLE, 2) => Self::Settle(wire::decode_settle_v2(body)?),
             (KIND_TAKE, 1) => wire::decode_take(body)?,
             (KIND_ACK, 1) => Self::Ack(wire::decode_acks(body)?),
+            (KIND_ACK, 2) => Self::Ack(wire::decode_acks_v2(body)?),
+            (KIND_EXTEND_LEASES, 1) => Self::ExtendLeases(Duration::from_millis(codec::decode_body(body)?)),
             (KIND_SWEEP, 1) => Self::Sweep(wire::decode_sweep(body)?),
             (KIND_SWEEP, 2) => Self::Sweep(Sweep { marks_unreleased: true, ..wire::decode_sweep(body)? }),
             (KIND_AUDIT, 1) => Self::Audit(wire::decode_audit(body)?),
@@ -354,6 +363,7 @@ impl codec::Command for Command {
             Self::TrimHistory(trim) => 64 + 16 * (trim.messages.len() + trim.tombstones.len()),
             Self::Cancel(_)
             | Self::SetKeyRetention(_)
+            | Self::ExtendLeases(_)
             | Self::ClaimOne(_)
             | Self::Replay(_)
             | Self::Discard(_)

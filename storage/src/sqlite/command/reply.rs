@@ -117,6 +117,7 @@ enum InsertedV1 {
     BacklogTooLarge { target: String },
     BacklogOld { target: String },
     DeadLetter { id: [u8; 16], created_at: i64 },
+    NotReplaceable,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -215,6 +216,7 @@ impl InsertedV1 {
                     BacklogBound::Age => Self::BacklogOld { target },
                 }
             }
+            Err(AcceptRefusal::NotReplaceable) => Self::NotReplaceable,
             // SQLite stores every text, so nothing is ever unfit here.
             Err(AcceptRefusal::BatchRefused | AcceptRefusal::Unstorable) => Self::BatchRefused,
         }
@@ -239,6 +241,7 @@ impl InsertedV1 {
             Self::BacklogFull { target } => Err(backlog_full(&target, BacklogBound::Count)?),
             Self::BacklogTooLarge { target } => Err(backlog_full(&target, BacklogBound::Bytes)?),
             Self::BacklogOld { target } => Err(backlog_full(&target, BacklogBound::Age)?),
+            Self::NotReplaceable => Err(AcceptRefusal::NotReplaceable),
             Self::BatchRefused => Err(AcceptRefusal::BatchRefused),
         })
     }

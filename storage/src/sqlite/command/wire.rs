@@ -793,7 +793,35 @@ impl<'a> AcksV1<&'a str> {
 
 pub(super) fn decode_acks(bytes: &[u8]) -> Result<Vec<Ack>, CodecError> {
     let AcksV1 { acks } = decode_body::<AcksV1<Text>>(bytes)?;
-    Ok(acks.into_iter().map(|(id, reply)| Ack { message: MessageId(Uuid::from_bytes(id)), reply }).collect())
+    Ok(acks
+        .into_iter()
+        .map(|(id, reply)| Ack { message: MessageId(Uuid::from_bytes(id)), attempt: None, reply })
+        .collect())
+}
+
+/// The version that added the attempt.
+#[derive(Serialize, Deserialize)]
+pub(super) struct AcksV2<S> {
+    acks: Vec<([u8; 16], Option<u32>, Option<S>)>,
+}
+
+impl<'a> AcksV2<&'a str> {
+    pub(super) fn of(acks: &'a [Ack]) -> Self {
+        Self {
+            acks: acks
+                .iter()
+                .map(|ack| (ack.message.0.into_bytes(), ack.attempt, ack.reply.as_deref()))
+                .collect(),
+        }
+    }
+}
+
+pub(super) fn decode_acks_v2(bytes: &[u8]) -> Result<Vec<Ack>, CodecError> {
+    let AcksV2 { acks } = decode_body::<AcksV2<Text>>(bytes)?;
+    Ok(acks
+        .into_iter()
+        .map(|(id, attempt, reply)| Ack { message: MessageId(Uuid::from_bytes(id)), attempt, reply })
+        .collect())
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! Counts messages: the backlog of each target, those that are scheduled for later, and all by status.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use hub_core::id::ServiceName;
@@ -9,6 +10,7 @@ use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 
 use super::Reader;
+use crate::sqlite::apply::Load;
 use crate::sqlite::column;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog;
@@ -40,12 +42,25 @@ static BACKLOG: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-fn read_backlog(row: &SqliteRow) -> Result<(ServiceName, Backlog), DbError> {
+fn read_backlog(
+    row: &SqliteRow,
+    dead_heads: &HashMap<ServiceName, Load>,
+) -> Result<(ServiceName, Backlog), DbError> {
     let (target, counters) = backlog::read(row)?;
     let waiting = column::optional_time(row, "oldest_waiting")?;
     let claimed = column::optional_time(row, "oldest_claimed")?;
     let oldest = waiting.into_iter().chain(claimed).min();
-    Ok((target, Backlog { oldest, ..counters.backlog() }))
+
+    let dead = dead_heads.get(&target).copied().unwrap_or_default();
+    Ok((
+        target,
+        Backlog {
+            oldest,
+            depth: counters.depth + dead.count,
+            bytes: counters.bytes + dead.bytes,
+            ..counters.backlog()
+        },
+    ))
 }
 
 /// Names every priority, so that the index skips the messages that are due, and those behind the head of an ordering key.
@@ -66,7 +81,8 @@ impl Reader {
             .fetch_optional(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("reading a backlog"))?;
-        row.map_or_else(|| Ok(Backlog::default()), |row| Ok(read_backlog(&row)?.1))
+        let dead_heads = self.dead_heads().await?;
+        row.map_or_else(|| Ok(Backlog::default()), |row| Ok(read_backlog(&row, &dead_heads)?.1))
     }
 
     /// The counters of all targets.
@@ -75,7 +91,19 @@ impl Reader {
             .fetch_all(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("reading backlogs"))?;
-        rows.iter().map(read_backlog).collect()
+        let dead_heads = self.dead_heads().await?;
+        rows.iter().map(|row| read_backlog(row, &dead_heads)).collect()
+    }
+
+    /// What counts towards the limits of a target's backlog. Forces no commit.
+    pub(in crate::sqlite) async fn load(&self, target: &ServiceName) -> Result<Load, DbError> {
+        let Some(writer) = &self.writer else { return Ok(Load::default()) };
+        writer.load(target).await
+    }
+
+    async fn dead_heads(&self) -> Result<HashMap<ServiceName, Load>, DbError> {
+        let Some(writer) = &self.writer else { return Ok(HashMap::new()) };
+        writer.dead_heads().await
     }
 
     /// A target's messages that are scheduled for a time after `now`.

@@ -61,14 +61,17 @@ const GROUPS_OF_TARGET: [&str; 2] =
 static SIZES: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT m.id AS id, {SIZE} AS size FROM messages m INDEXED BY messages_dead \
-         WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id < ?2 ORDER BY m.id DESC LIMIT +?3"
+         WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id < ?2 \
+          AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id DESC LIMIT +?3"
     )
 });
 const OLDER: &str = "SELECT m.id AS id, m.target_service AS target_service FROM messages m INDEXED BY messages_rare \
      WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = 'dead_letter' \
-      AND m.id <= ?1 AND m.processed_at <= ?2 ORDER BY m.id LIMIT +?3";
+      AND m.id <= ?1 AND m.processed_at <= ?2 \
+      AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id LIMIT +?3";
 const UP_TO: &str = "SELECT m.id AS id, m.target_service AS target_service FROM messages m INDEXED BY messages_dead \
-     WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id <= ?2 ORDER BY m.id LIMIT +?3";
+     WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id <= ?2 \
+      AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id LIMIT +?3";
 
 impl Reader {
     /// Groups dead letters; see the port.

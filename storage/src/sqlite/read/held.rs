@@ -14,7 +14,11 @@ use crate::sqlite::table::held;
 
 /// An id begins with its creation time, so a range of ids selects by age.
 static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
-    format!("SELECT {} FROM held h WHERE h.id > ?1 AND h.id < ?2 ORDER BY h.id LIMIT +?3", held::select_all())
+    format!(
+        "SELECT {}, m.target_service AS target, m.ordering_key AS ordering_key FROM held h LEFT JOIN messages m ON m.id = h.id \
+         WHERE h.id > ?1 AND h.id < ?2 ORDER BY h.id LIMIT +?3",
+        held::select_all()
+    )
 });
 
 const SELECT_ARCHIVED: &str = "SELECT a.record FROM archive a WHERE a.id = ?";

@@ -16,7 +16,7 @@ use crate::sqlite::record::records;
 use crate::sqlite::table::messages::SIZE;
 
 impl Reader {
-    /// Reads one page, newest first, without attempts.
+    /// Reads one page, without attempts.
     pub(in crate::sqlite) async fn list(
         &self,
         filter: &Filter,
@@ -29,12 +29,12 @@ impl Reader {
         for scan in plan_scans(filter) {
             found.push(scan.run(&mut transaction, filter, after, limit).await?);
         }
-        let ids = PageCandidates::merge(found, limit);
+        let ids = PageCandidates::merge(found, filter.order, limit);
         let sizes = sizes(&mut transaction, ids.candidates()).await?;
         let (page, next) = ids.into_page(|id| sizes.get(&id).copied().unwrap_or(0));
         let (mut items, _damaged) = records(&mut transaction, &page, self.damaged()).await?;
         transaction.commit().await.map_err(DbError::sql(during))?;
-        items.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
+        items.sort_unstable_by(|one, other| filter.order.compare(one.message.id, other.message.id));
         Ok(Page { items, next })
     }
 
@@ -120,13 +120,14 @@ impl IndexScan {
         self.push_filter(filter, &mut query);
         query.push(") AS hit").push(table);
         self.push_index_condition(&mut query);
-        if let Some(from) = state.from {
-            query.push(" AND ").push(id).push(" < ").push_bind(blob(from));
-        }
-        if let Some(until) = state.until {
-            query.push(" AND ").push(id).push(" >= ").push_bind(blob(until));
-        }
-        query.push(" ORDER BY ").push(id).push(" DESC LIMIT +").push_bind(state.batch_size);
+        query.push(" AND ").push(id).push(" < ").push_bind(blob(state.below));
+        query.push(" AND ").push(id).push(" > ").push_bind(blob(state.above));
+        query
+            .push(" ORDER BY ")
+            .push(id)
+            .push(state.direction())
+            .push(" LIMIT +")
+            .push_bind(state.batch_size);
         query
     }
 

@@ -1,6 +1,7 @@
 //! Reads the state applied on this node, using separate connections.
 
 mod audit;
+mod blocked_keys;
 mod counts;
 mod dead_letters;
 mod held;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hub_core::delivery::LEASE_EXPIRED_ERROR;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Attempt;
 use hub_core::port::RetryScope;
@@ -24,7 +25,7 @@ const ANY_WORK: &str = "SELECT \
       WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?2) \
      OR EXISTS (SELECT 1 FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?3) \
      OR EXISTS (SELECT 1 FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1) \
-      AS has_work, \
+     OR EXISTS (SELECT 1 FROM key_locks k WHERE k.expires_at <= ?1) AS has_work, \
      (SELECT min(d.ends_at) FROM deliveries d INDEXED BY deliveries_end WHERE d.owner IS NULL) AS ends_at, \
      (SELECT min(h.expires_at) FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL) AS expires_at";
 
@@ -42,6 +43,11 @@ const UNTRIED: &str = "SELECT max((SELECT d.id FROM deliveries d INDEXED BY deli
      WHERE d.target = ?1 AND d.priority = p.column1 AND d.owner IS NULL AND d.due <= ?2 AND d.error_message IS NULL \
      AND (d.expires_at IS NULL OR d.expires_at > ?2) ORDER BY d.due DESC, d.id DESC LIMIT 1)) AS id \
      FROM (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)) p";
+
+/// Due messages of a target that have had more retries than they may.
+const EXHAUSTED: &str = "SELECT d.id AS id FROM deliveries d INDEXED BY deliveries_retry CROSS JOIN messages m ON m.seq = d.seq \
+     WHERE d.target = ?1 AND d.status = 'retrying' AND d.due <= ?2 AND d.error_message = ?3 \
+      AND d.retry_count > coalesce(m.max_retries, ?4) LIMIT +?5";
 
 /// The messages that a sweep would end.
 #[derive(Debug)]
@@ -107,6 +113,26 @@ impl Reader {
             .await
             .map_err(DbError::sql("looking for a message that has not failed"))?;
         Ok(column::optional_uuid(&row, "id")?.map(MessageId))
+    }
+
+    /// Up to `limit` messages of a target whose last lease has expired.
+    pub(in crate::sqlite) async fn exhausted(
+        &self,
+        target: &ServiceName,
+        max_retries: u32,
+        now: Timestamp,
+        limit: u32,
+    ) -> Result<Vec<MessageId>, DbError> {
+        let rows = sqlx::query(EXHAUSTED)
+            .bind(target.as_str())
+            .bind(now.as_millis())
+            .bind(LEASE_EXPIRED_ERROR)
+            .bind(max_retries)
+            .bind(limit)
+            .fetch_all(&self.up_to_date_pool().await?)
+            .await
+            .map_err(DbError::sql("looking for messages without retries"))?;
+        rows.iter().map(|row| column::message_id(row, "id")).collect()
     }
 
     /// Up to `limit` messages of a target that wait for a retry after `now`.

@@ -7,13 +7,14 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use hub_core::delivery::{Ack, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{AGING_INTERVAL, Cursor, Page, Summary};
+use hub_core::message::{AGING_INTERVAL, BlockedKey, BlockedKeyCount, Cursor, Page, Summary};
 use hub_core::port::{
-    AckOutcome, Claimed, Consistency, ConsumerQueue, StoreError, StoreListener, Submitted, Take,
+    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, StoreError, StoreListener, Submitted,
+    Take,
 };
 
 use super::{Store, propose_error, read_error, unexpected_reply};
-use crate::sqlite::command::{Command, GrantedClaim, Reply};
+use crate::sqlite::command::{ClaimOne, Command, GrantedClaim, Reply};
 
 impl Store {
     /// Whether the target may have a due message. Asks the leader only if this node's copy has none.
@@ -79,6 +80,40 @@ impl ConsumerQueue for Store {
         }
     }
 
+    async fn take_exhausted(
+        &self,
+        take: Take,
+        max_retries: u32,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let ports = &self.inner.ports;
+        let Some(term) = self.inner.leader_term() else { return Ok(Vec::new()) };
+        let ids = ports.reader.exhausted(&take.target, max_retries, ports.clock.now(), take.count).await?;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let claim = |message| Submitted {
+            request: ports.ids.request_id(),
+            command: Command::ClaimOne(ClaimOne {
+                owner: NodeId::CONSUMER,
+                term: 0,
+                message,
+                lease: take.lease,
+            }),
+        };
+        let proposed = ports.replicator.propose_in_term(term, ids.into_iter().map(claim).collect(), deadline);
+
+        let mut granted = Vec::new();
+        for committed in proposed.await.map_err(propose_error)? {
+            match committed.reply {
+                Reply::Claimed(one) => granted.extend(one),
+                other => return Err(unexpected_reply(&other)),
+            }
+        }
+        self.read_granted(granted, deadline).await
+    }
+
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError> {
         match self.inner.propose(Command::Ack(acks), deadline).await? {
             Reply::Acked(outcomes) => Ok(outcomes),
@@ -121,6 +156,33 @@ impl ConsumerQueue for Store {
         limit: u32,
     ) -> Result<Page, StoreError> {
         Ok(self.inner.ports.reader.list_key(target, key, after, limit).await?)
+    }
+
+    async fn blocked_keys(&self, target: &ServiceName, limit: u32) -> Result<Vec<BlockedKey>, StoreError> {
+        let ports = &self.inner.ports;
+        Ok(ports.reader.blocked_keys(target, ports.clock.now(), limit).await?)
+    }
+
+    async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError> {
+        let ports = &self.inner.ports;
+        Ok(ports.reader.blocked_key_counts(ports.clock.now()).await?)
+    }
+
+    async fn backlog_refusal(
+        &self,
+        target: &ServiceName,
+        bytes: u64,
+        _deadline: Instant,
+    ) -> Result<Option<AcceptRefusal>, StoreError> {
+        let options = &self.inner.options;
+        let load = self.inner.ports.reader.load(target).await?;
+
+        let bound = options.backlog.get().exceeded_bound(load.count, load.bytes, bytes, None);
+        Ok(bound.map(|bound| AcceptRefusal::BacklogFull {
+            target: target.clone(),
+            bound,
+            retry_after: options.backlog_retry_after,
+        }))
     }
 
     fn listen(&self, listener: Arc<dyn StoreListener>) {

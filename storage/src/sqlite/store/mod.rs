@@ -105,6 +105,7 @@ impl StoreOptions {
     /// Creates the store, and the service that must run for it.
     #[must_use]
     pub fn build(self, ports: StorePorts) -> (StoreService, Store) {
+        ports.feed.watch_formats(Arc::clone(&ports.formats));
         let disk = DiskGuard::new(self.data_folder.clone(), self.disk_limit.clone());
         let inner = Arc::new(Inner { options: self, ports, disk, quorum_disk_low: AtomicBool::new(false) });
         (StoreService::new(Arc::clone(&inner)), Store { inner })

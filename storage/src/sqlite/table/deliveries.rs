@@ -114,6 +114,12 @@ impl DeliveryRow {
         self.position = Some(KeyPosition { key, place, own_due });
     }
 
+    /// Whether it was [made strict](hub_core::message::NewMessage::make_strict). Its extras say so, too, but they may be damaged on
+    /// one node, and this row is checked whenever it is read.
+    pub(in crate::sqlite) fn is_strict(&self) -> bool {
+        self.position.is_some() && self.too_old_at == Timestamp::MAX
+    }
+
     /// Makes the message the head of its key. Returns `false` if it was not behind.
     pub(in crate::sqlite) fn promote(&mut self) -> bool {
         let own_due = self.position.as_mut().and_then(|position| position.own_due.take());
@@ -168,6 +174,15 @@ impl DeliveryRow {
         }
         sum.0
     }
+}
+
+/// When a message is too old whose lifetime begins again `now`. A strict one never is.
+pub(in crate::sqlite) fn renewed_too_old_at(
+    created_at: Timestamp,
+    too_old_at: Timestamp,
+    now: Timestamp,
+) -> Timestamp {
+    if too_old_at == Timestamp::MAX { too_old_at } else { now.plus(too_old_at.since(created_at)) }
 }
 
 /// Selects all columns of a row `d`. Their names begin with `d.`.

@@ -24,11 +24,13 @@ pub(in crate::sqlite) fn select_all() -> String {
     prefixed_list("h", COLUMNS)
 }
 
+/// Needs the `target` and the `ordering_key` of its message, too. If they are damaged, the message counts as one without a key.
 pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<HeldMessage, DbError> {
     Ok(HeldMessage {
         id: column::message_id(row, "h.id")?,
         sender: column::parse(row, "h.sender")?,
         created_at: column::time(row, "h.created_at")?,
+        key: column::parse(row, "target").ok().zip(column::optional_text(row, "ordering_key").ok().flatten()),
         hold: read_hold(row)?,
     })
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hub_core::port::AppliedMark;
 use sqlx::SqliteConnection;
 
-use super::{assignments, backlog, retention, select_list};
+use super::{assignments, backlog, key_locks, retention, select_list};
 use crate::sqlite::apply::MachineState;
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column;
@@ -28,7 +28,9 @@ pub(in crate::sqlite) async fn read_state(
 ) -> Result<(AppliedMark, MachineState), DbError> {
     let (mark, machine) = read_mark(connection).await?;
     let retention = retention::read(connection).await?;
-    Ok((mark, MachineState { backlog: backlog::load(connection).await?, retention, ..machine }))
+    // A file of an earlier version lacks the table until a writer has opened it.
+    let key_locks = if retention.is_some() { key_locks::load(connection).await? } else { Vec::new() }.into();
+    Ok((mark, MachineState { backlog: backlog::load(connection).await?, retention, key_locks, ..machine }))
 }
 
 /// Reads the applied mark, and the state without counters.
@@ -77,6 +79,7 @@ pub(in crate::sqlite) async fn write_mark(
         first_due_bounds: _,
         is_marked_v0_3: _,
         retention: _,
+        key_locks: _,
     } = machine;
     sqlx::query(UPDATE.as_str())
         .bind(index.cast_signed())

@@ -15,6 +15,7 @@ pub(super) mod backlog;
 pub(super) mod deliveries;
 pub(super) mod held;
 pub(super) mod idempotency;
+pub(super) mod key_locks;
 pub(super) mod machine;
 pub(super) mod messages;
 pub(super) mod retention;
@@ -56,6 +57,7 @@ mod tests {
             ("deliveries", deliveries::COLUMNS.to_vec()),
             ("held", held::COLUMNS.to_vec()),
             ("idempotency", idempotency::COLUMNS.to_vec()),
+            ("key_locks", key_locks::COLUMNS.to_vec()),
             ("machine", [&["one"], machine::COLUMNS].concat()),
             ("messages", messages::columns()),
         ];

@@ -5,7 +5,7 @@ mod tests;
 mod waiting;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::delivery::{
@@ -30,6 +30,11 @@ use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Most bytes of content and metadata that one call receives.
 const MAX_RECEIVED_BYTES: u64 = 16 << 20;
+/// How often to look for messages whose last lease has expired, and for how many of each service.
+const EXHAUSTED_SCAN_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_EXHAUSTED_PER_SCAN: u32 = 100;
+
+const EXHAUSTED: SettleOutcome = SettleOutcome::Dead(DeadReason::Exhausted);
 
 /// The ports and settings of the consumers' side of a node.
 pub struct Ports {
@@ -57,12 +62,11 @@ impl Ports {
     pub fn build(
         self,
         registry: &prometheus::Registry,
-    ) -> Result<(ConsumerManager, ConsumerWorker), prometheus::Error> {
+    ) -> Result<(Arc<ConsumerManager>, ConsumerWorker), prometheus::Error> {
         let waiting = Arc::new(WaitingConsumers::new(registry)?);
         let (dead, dead_letters) = unbounded_channel();
-        let worker =
-            ConsumerWorker { waiting: Arc::clone(&waiting), queue: Arc::clone(&self.queue), dead_letters };
-        Ok((ConsumerManager { ports: self, waiting, dead }, worker))
+        let manager = Arc::new(ConsumerManager { ports: self, waiting, dead });
+        Ok((Arc::clone(&manager), ConsumerWorker { manager, dead_letters }))
     }
 }
 
@@ -98,35 +102,83 @@ impl ConsumerManager {
         take: &Take,
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError> {
-        let queue = &self.ports.queue;
         loop {
-            let taken = queue.take(take.clone(), deadline).await?;
-            let (live, exhausted): (Vec<_>, Vec<_>) = taken.into_iter().partition(|one| {
-                one.retry_count <= self.allowed_retries(&service.retry, one.message.max_retries)
-            });
-            if exhausted.is_empty() {
+            let taken = self.ports.queue.take(take.clone(), deadline).await?;
+            let (live, refused) = self.screen(service, taken);
+            if refused.is_empty() {
                 return Ok(live);
             }
-            let outcome = SettleOutcome::Dead(DeadReason::Exhausted);
-            let dead = |one: Claimed| Settlement {
-                urgent: true,
-                ..Settlement::without_attempt(one.claim, outcome.clone())
-            };
-            match queue.settle_leases(exhausted.into_iter().map(dead).collect(), deadline).await {
-                Ok(settled) => {
-                    let count = settled.into_iter().filter(|done| *done).count();
-                    self.log_dead_letters(&service.name, DeadReason::Exhausted, count, None);
-                }
-                // Whoever takes them after their leases tries again.
-                Err(error) => {
-                    tracing::debug!(%error, "messages without retries left could not be made dead letters");
-                    return Ok(live);
-                }
+
+            // After a failure, whoever takes them after their leases tries again.
+            if let Err(error) = self.settle_refused(&service.name, refused, deadline).await {
+                tracing::debug!(%error, "messages that no consumer may get could not be set aside");
+                return Ok(live);
             }
             if !live.is_empty() {
                 return Ok(live);
             }
         }
+    }
+
+    /// Returns the messages that a consumer may get, and the settlements of the others.
+    fn screen(&self, service: &Service, taken: Vec<Claimed>) -> (Vec<Claimed>, Vec<Settlement>) {
+        let state = self.ports.registry.borrow();
+        let (mut live, mut refused) = (Vec::new(), Vec::new());
+
+        for one in taken {
+            if let Some(withheld) = state.settlement_if_withheld(&one) {
+                refused.push(withheld);
+            } else if one.retry_count > self.allowed_retries(&service.retry, one.message.max_retries) {
+                refused
+                    .push(Settlement { urgent: true, ..Settlement::without_attempt(one.claim, EXHAUSTED) });
+            } else {
+                live.push(one);
+            }
+        }
+        (live, refused)
+    }
+
+    async fn settle_refused(
+        &self,
+        target: &ServiceName,
+        refused: Vec<Settlement>,
+        deadline: Instant,
+    ) -> Result<(), StoreError> {
+        let settled = self.ports.queue.settle_leases(refused.clone(), deadline).await?;
+
+        let exhausted =
+            refused.iter().zip(settled).filter(|(one, is_settled)| *is_settled && one.outcome == EXHAUSTED);
+        self.log_dead_letters(target, DeadReason::Exhausted, exhausted.count(), None);
+        Ok(())
+    }
+
+    /// Makes dead letters of the messages whose last lease has expired. Their consumer may be gone for good.
+    async fn end_exhausted(&self) -> Result<(), StoreError> {
+        let Ports { queue, registry, clock, .. } = &self.ports;
+        if !registry.borrow().services.values().any(|service| service.delivery.mode == DeliveryMode::Pull) {
+            return Ok(());
+        }
+
+        for target in queue.due_targets().await? {
+            let Some(service) = self.receiving_service(&target) else { continue };
+            let deadline = clock.instant() + EXHAUSTED_SCAN_INTERVAL;
+            let take = Take {
+                target,
+                count: MAX_EXHAUSTED_PER_SCAN,
+                max_bytes: u64::MAX,
+                lease: EXHAUSTED_SCAN_INTERVAL,
+            };
+            let taken =
+                queue.take_exhausted(take, self.allowed_retries(&service.retry, None), deadline).await?;
+
+            // One that was replayed meanwhile has retries again.
+            let (live, mut refused) = self.screen(&service, taken);
+            refused.extend(
+                live.into_iter().map(|one| Settlement::without_attempt(one.claim, SettleOutcome::Released)),
+            );
+            self.settle_refused(&service.name, refused, deadline).await?;
+        }
+        Ok(())
     }
 
     fn count_attempt(&self, summary: &Summary, outcome: AttemptOutcome, now: Timestamp) {
@@ -229,16 +281,29 @@ impl Consumers for ConsumerManager {
     }
 }
 
-/// Polls the store for waiting consumers, and logs their dead letters.
+/// Polls the store for waiting consumers and for exhausted messages, and logs the dead letters.
 pub struct ConsumerWorker {
-    waiting: Arc<WaitingConsumers>,
-    queue: Arc<dyn ConsumerQueue>,
+    manager: Arc<ConsumerManager>,
     dead_letters: UnboundedReceiver<DeadLetterEvent>,
 }
 
 #[async_trait]
 impl Worker for ConsumerWorker {
     async fn run(self, tokens: ShutdownTokens) {
-        tokio::join!(self.waiting.poll(&*self.queue), dead_letter_log::log(self.dead_letters, tokens.soft));
+        let Self { manager, dead_letters } = self;
+        let end_exhausted = async {
+            loop {
+                tokio::time::sleep(EXHAUSTED_SCAN_INTERVAL).await;
+                if let Err(error) = manager.end_exhausted().await {
+                    tracing::debug!(%error, "messages without retries left could not be made dead letters yet");
+                }
+            }
+        };
+
+        tokio::join!(
+            manager.waiting.poll(&*manager.ports.queue),
+            end_exhausted,
+            dead_letter_log::log(dead_letters, tokens.soft)
+        );
     }
 }

@@ -34,7 +34,7 @@ impl StoreListener for Listener {
 struct Harness {
     embedded: EmbeddedStore,
     registry: watch::Sender<State>,
-    manager: ConsumerManager,
+    manager: Arc<ConsumerManager>,
 }
 
 impl Harness {
@@ -86,6 +86,23 @@ impl Harness {
     async fn receive(&self) -> Option<(MessageId, u32)> {
         let leased = self.receive_until(Box::pin(ready(()))).await.unwrap().pop();
         leased.map(|one| (one.message.id, one.claim.attempt))
+    }
+}
+
+#[tokio::test]
+async fn the_last_expired_lease_makes_a_dead_letter_although_nobody_pulls() {
+    let harness = Harness::new().await;
+    let EmbeddedStore { store, clock, .. } = &harness.embedded;
+    let id = harness.send().await;
+
+    for expected in [Status::Retrying, Status::Retrying, Status::Retrying, Status::DeadLetter] {
+        harness.receive().await.unwrap();
+        clock.advance(LEASE);
+        store.sweep(&|_| true, LEASE, 10, harness.embedded.deadline()).await.unwrap();
+
+        harness.manager.end_exhausted().await.unwrap();
+
+        assert_eq!(harness.embedded.record(id).await.status, expected);
     }
 }
 

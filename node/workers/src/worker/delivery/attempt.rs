@@ -63,6 +63,8 @@ enum NotStarted {
     Expired,
     Exhausted,
     Released,
+    /// Its saga does not allow it at the moment.
+    Withheld(Box<Settlement>),
 }
 
 /// Everything an attempt needs.
@@ -82,6 +84,10 @@ impl AttemptRunner {
             Ok((prepared, guard)) => self.attempt(&claimed, &slot, prepared, guard).await,
             Err(NotStarted::Expired) => Settlement::without_attempt(claimed.claim, SettleOutcome::Expired),
             Err(NotStarted::Exhausted) => self.exhaust(claimed.claim, slot.target(), claimed.last_error),
+            Err(NotStarted::Withheld(settlement)) => {
+                self.shared.limiter.release(slot.target(), 1);
+                *settlement
+            }
             Err(NotStarted::Released) => {
                 self.shared.limiter.release(slot.target(), 1);
                 self.metrics.released.inc();
@@ -128,6 +134,9 @@ impl AttemptRunner {
         let service = self.shared.service(slot.target()).ok_or(NotStarted::Released)?;
         if self.abort.is_cancelled() || self.shared.may_call(&service) != Admission::Allowed {
             return Err(NotStarted::Released);
+        }
+        if let Some(settlement) = self.shared.settlement_if_withheld(claimed) {
+            return Err(NotStarted::Withheld(Box::new(settlement)));
         }
         if claimed.retry_count > self.allowed_retries(claimed, &service) {
             return Err(NotStarted::Exhausted);

@@ -9,7 +9,7 @@ use hub_core::control::Formats;
 use hub_core::delivery::{Admission, Settlement, may_call};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::message::Message;
-use hub_core::port::{Check, Clock, DeliverySlots};
+use hub_core::port::{Check, Claimed, Clock, DeliverySlots};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -144,6 +144,12 @@ impl Shared {
 
     pub(super) fn is_delivering(&self) -> bool {
         self.delivering.load(Ordering::Acquire)
+    }
+
+    /// The settlement of a message that its saga does not allow at the moment.
+    pub(super) fn settlement_if_withheld(&self, claimed: &Claimed) -> Option<Settlement> {
+        claimed.message.saga()?;
+        self.registry.borrow().settlement_if_withheld(claimed)
     }
 
     /// Whether a service may be called, according to the cluster's state and this node's cooldowns.

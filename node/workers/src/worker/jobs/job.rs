@@ -5,9 +5,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::{Command, JobCommand};
+use hub_core::control::{Command, Formats, JobCommand};
 use hub_core::id::{MessageId, RequestId};
 use hub_core::job::{Job, JobCounts, JobCursor, JobId, JobProgress, scan};
+use hub_core::message::Record;
 use hub_core::port::{Consistency, StoreError, Submitted};
 use uuid::Uuid;
 
@@ -120,7 +121,8 @@ impl<'a> JobRunner<'a> {
         };
         if job.page.is_empty() {
             if job.matched.is_none() {
-                return Ok(Some(JobProgress { matched: Some(self.count(job).await?), ..blank }));
+                let (matched, start) = self.count(job).await?;
+                return Ok(Some(JobProgress { matched: Some(matched), cursor: Some(start), ..blank }));
             }
             let NextPage { items: next, cursor, deferred, waits_for } = reader.read(job).await?;
             let progress = JobProgress { next, cursor, deferred, waits_for, ..blank.clone() };
@@ -130,13 +132,14 @@ impl<'a> JobRunner<'a> {
             // Noting it again proves that this node still leads.
             return Ok(Some(JobProgress { unfinished: job.page.to_vec(), ..blank }));
         };
+        let sequences = reader.sequences(job).await?;
         let page = PageRunner {
             ports: self.ports,
             job,
             is_indeterminate: lease.is_indeterminate,
             deadline: at + PAGE_LEASE,
         };
-        let (counts, unfinished) = page.process(pacer).await;
+        let (counts, unfinished) = page.process(sequences, pacer).await;
         let at = self.ports.clock.now();
         let worked = JobProgress { at, counts, unfinished, ..blank };
         if !worked.unfinished.is_empty() {
@@ -158,17 +161,28 @@ impl<'a> JobRunner<'a> {
         self.ports.store.get(MessageId(Uuid::nil()), Consistency::Linearizable, deadline).await.map(drop)
     }
 
-    /// Counts the messages. One that changes its state meanwhile is read twice.
-    async fn count(&self, job: &Job) -> Result<u64, StoreError> {
+    /// Counts the messages, and chooses the list to begin with. One that changes its state meanwhile is read twice.
+    async fn count(&self, job: &Job) -> Result<(u64, JobCursor), StoreError> {
+        let (mut has_keys, mut has_dead_heads) = (false, false);
         let mut matched = HashSet::new();
         let mut cursor = Some(JobCursor::default());
         while let Some(at) = cursor.filter(|_| self.job().is_some()) {
             let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
             let found = scan(&*self.ports.store, &job.spec, at, MAX_PAGE_SIZE, deadline).await?;
             matched.extend(found.records.iter().map(|record| record.message.id));
+            has_keys |= found.records.iter().any(|record| record.message.ordering_key.is_some());
+            has_dead_heads |= found.records.iter().any(Record::is_dead_head);
             cursor = found.next;
         }
-        Ok(matched.len() as u64)
+
+        let keeps_order =
+            has_keys && job.spec.action.fills_backlog() && self.ports.state.borrow().formats >= Formats::V0_4;
+        let start = match (keeps_order, has_dead_heads) {
+            (false, _) => JobCursor::default(),
+            (true, false) => JobCursor::IN_ORDER,
+            (true, true) => JobCursor::DEAD_HEADS,
+        };
+        Ok((matched.len() as u64, start))
     }
 
     /// Reports to the cluster until the report has arrived. A repeated report has no effect.

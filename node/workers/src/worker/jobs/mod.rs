@@ -7,6 +7,8 @@
 mod budget;
 mod job;
 mod next_page;
+#[cfg(test)]
+mod order_tests;
 mod page;
 #[cfg(test)]
 mod tests;

@@ -6,13 +6,14 @@
 //! A job that cancels makes several passes, because it cannot cancel a message during an attempt.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::control::Formats;
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, scan};
 use hub_core::message::{Message, Status};
-use hub_core::port::{Scheduled, StoreError};
+use hub_core::port::{Consistency, Scheduled, StoreError};
 
 use super::Ports;
 use super::budget::BacklogBudget;
@@ -27,6 +28,13 @@ const MAX_EMPTY_READS: usize = 20;
 const EMPTY_PASSES: u8 = 2;
 /// How long a count of scheduled messages is reused, because counting reads all of them.
 const SCHEDULED_TTL: Duration = Duration::from_secs(5);
+
+/// An ordering key with its target.
+type TargetKey = (ServiceName, Arc<str>);
+
+fn target_key(message: &Message) -> Option<TargetKey> {
+    Some((message.target.clone(), message.ordering_key.clone()?))
+}
 
 /// The next page, and what follows.
 pub(super) struct NextPage {
@@ -44,6 +52,8 @@ pub(super) struct PageReader<'a> {
     scheduled: HashMap<ServiceName, (Scheduled, Instant)>,
     /// How many passes have begun since the last match.
     passes_since_match: u8,
+    /// The keys of the messages in the last page.
+    keys: HashMap<MessageId, Option<TargetKey>>,
 }
 
 /// A page that is being filled.
@@ -64,12 +74,43 @@ struct PageBuilder<'a> {
 
 impl<'a> PageReader<'a> {
     pub(super) fn new(ports: &'a Ports) -> Self {
-        Self { ports, scheduled: HashMap::new(), passes_since_match: 0 }
+        Self { ports, scheduled: HashMap::new(), passes_since_match: 0, keys: HashMap::new() }
+    }
+
+    /// Splits the job's current page into sequences that may run in parallel. Messages that join the same key share one.
+    pub(super) async fn sequences(&mut self, job: &Job) -> Result<Vec<Vec<JobItem>>, StoreError> {
+        let mut sequences = Vec::new();
+        let mut by_key: HashMap<TargetKey, Vec<JobItem>> = HashMap::new();
+        for item in job.page.iter().copied() {
+            let key = if job.spec.action.fills_backlog() { self.key_of(item.id).await? } else { None };
+            match key {
+                Some(key) => by_key.entry(key).or_default().push(item),
+                None => sequences.push(vec![item]),
+            }
+        }
+
+        Ok(by_key.into_values().chain(sequences).collect())
+    }
+
+    /// Asks the store if an earlier leader has read the page.
+    async fn key_of(&mut self, id: MessageId) -> Result<Option<TargetKey>, StoreError> {
+        if let Some(key) = self.keys.get(&id) {
+            return Ok(key.clone());
+        }
+
+        let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
+        let key = match self.ports.store.get(id, Consistency::Stale, deadline).await {
+            // The work on it reports that.
+            Err(StoreError::Corrupt(_)) => None,
+            found => found?.and_then(|record| target_key(&record.message)),
+        };
+        Ok(self.keys.entry(id).or_insert(key).clone())
     }
 
     /// Reads the page that follows the job's current one.
     pub(super) async fn read(&mut self, job: &Job) -> Result<NextPage, StoreError> {
         let now = self.ports.clock.instant();
+        self.keys.clear();
         self.scheduled.retain(|_, (_, until)| *until > now);
         let mut builder = PageBuilder {
             job,
@@ -146,7 +187,9 @@ impl<'a> PageReader<'a> {
                     if builder.items.len() >= builder.capacity {
                         return Ok(Some(cursor));
                     }
-                    if self.reserve(message, builder).await? {
+                    // A dead head is part of its backlog already.
+                    if record.is_dead_head() || self.reserve(message, builder).await? {
+                        self.keys.insert(message.id, target_key(message));
                         builder.items.push(JobItem::new(&spec, record));
                     } else {
                         builder.blocked.insert(message.target.clone());

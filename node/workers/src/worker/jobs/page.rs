@@ -1,4 +1,4 @@
-//! Works on the messages of one page: many at a time, and at the requested rate.
+//! Works on the messages of one page: many at a time, but those of an ordering key in turn, and at the requested rate.
 
 use std::time::{Duration, Instant};
 
@@ -46,18 +46,22 @@ pub(super) struct PageRunner<'a> {
 
 impl PageRunner<'_> {
     /// Works on all messages. Returns how they ended, and those that have to be tried again.
-    pub(super) async fn process(&self, pacer: &mut Pacer) -> (JobCounts, Vec<JobItem>) {
+    pub(super) async fn process(
+        &self,
+        sequences: Vec<Vec<JobItem>>,
+        pacer: &mut Pacer,
+    ) -> (JobCounts, Vec<JobItem>) {
         let now = self.ports.clock.instant();
-        let slots: Vec<_> = self.job.page.iter().map(|item| (*item, pacer.next_slot(now))).collect();
-        let mut ended = stream::iter(slots)
-            .map(|(item, at)| async move {
-                tokio::time::sleep_until(at.min(self.deadline).into()).await;
-                (item, self.process_item(item).await)
-            })
+        let paced =
+            |sequence: Vec<JobItem>| sequence.into_iter().map(|item| (item, pacer.next_slot(now))).collect();
+        let sequences: Vec<_> = sequences.into_iter().map(paced).collect();
+        let ended = stream::iter(sequences)
+            .map(|sequence| self.process_sequence(sequence))
             .buffer_unordered(CONCURRENCY);
+
         let mut tally = JobCounts::default();
         let mut left = Vec::new();
-        while let Some((item, outcome)) = ended.next().await {
+        for (item, outcome) in ended.concat().await {
             match outcome {
                 Some(ItemOutcome::Done) => tally.done += 1,
                 Some(ItemOutcome::Skipped) => tally.skipped += 1,
@@ -67,6 +71,22 @@ impl PageRunner<'_> {
             }
         }
         (tally, left)
+    }
+
+    /// Once a message has to be tried again, so have those after it.
+    async fn process_sequence(
+        &self,
+        sequence: Vec<(JobItem, Instant)>,
+    ) -> Vec<(JobItem, Option<ItemOutcome>)> {
+        let mut ended: Vec<_> = sequence.iter().map(|(item, _)| (*item, None)).collect();
+        for ((item, at), (_, outcome)) in sequence.into_iter().zip(&mut ended) {
+            tokio::time::sleep_until(at.min(self.deadline).into()).await;
+            *outcome = self.process_item(item).await;
+            if outcome.is_none() {
+                break;
+            }
+        }
+        ended
     }
 
     /// `None` if it has to be tried again.
@@ -132,19 +152,24 @@ impl PageRunner<'_> {
         };
         let max_age = ports.state.borrow().max_age(&old.message.target);
         let max_age = max_age.unwrap_or_else(|| *ports.max_age.get());
-        let new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
+        let mut new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
             Ok(new) => new,
             Err(errors) => {
                 tracing::warn!(job = %self.job.id, message = %id, ?errors, "a job could not send a message again");
                 return Ok(ItemOutcome::Failed);
             }
         };
+        ports.state.borrow().apply_ordering(&mut new);
+
         match ports.stats.accept(&*ports.store, vec![new], AcceptMode::Each, self.deadline).await?.pop() {
             Some(Ok(_)) => Ok(ItemOutcome::Done),
             Some(Err(AcceptRefusal::BacklogFull { .. })) => Err(StoreError::Overloaded),
-            Some(Err(AcceptRefusal::KeyReused | AcceptRefusal::BatchRefused | AcceptRefusal::Unstorable)) => {
-                Ok(ItemOutcome::Failed)
-            }
+            Some(Err(
+                AcceptRefusal::KeyReused
+                | AcceptRefusal::BatchRefused
+                | AcceptRefusal::Unstorable
+                | AcceptRefusal::NotReplaceable,
+            )) => Ok(ItemOutcome::Failed),
             None => Err(StoreError::Unknown("the store gave no result".into())),
         }
     }

@@ -54,21 +54,22 @@ impl Markers {
         }
     }
 
-    /// Reports the messages of transactions that the store does not have, unless its retention explains that.
+    /// Reports the messages of transactions that the store does not have, each with the time of its decision. A held message
+    /// is never deleted, so the retention explains only those that were decided long ago.
     pub(super) async fn report_missing(
         &self,
-        mut messages: Vec<(TransactionId, MessageId)>,
+        messages: Vec<(TransactionId, MessageId, Timestamp)>,
     ) -> Result<(), StepError> {
         let Some(shared) = self.active() else { return Ok(()) };
 
         let retained_since = shared.retained_since();
-        messages.retain(|(_, message)| message.time() >= retained_since);
-        shared.report_lost(messages).await
+        let lost = messages.into_iter().filter(|(.., decided_at)| *decided_at >= retained_since);
+        shared.report_lost(lost.map(|(transaction, message, _)| (transaction, message)).collect()).await
     }
 }
 
 impl Shared {
-    /// The store has deleted no message that was created since then.
+    /// The store has deleted no message that was open since then.
     fn retained_since(&self) -> Timestamp {
         self.ports.clock.now().minus(*self.retention.get())
     }

@@ -104,7 +104,10 @@ impl Fixture {
 
     async fn ack(&self, leased: &Claimed, reply: &str) {
         self.store()
-            .ack(vec![Ack { message: leased.message.id, reply: Some(reply.into()) }], self.deadline())
+            .ack(
+                vec![Ack { message: leased.message.id, attempt: None, reply: Some(reply.into()) }],
+                self.deadline(),
+            )
             .await
             .unwrap();
     }

@@ -31,6 +31,8 @@ pub(super) struct CheckBack {
     pub(super) held: HeldMessage,
     /// Where the sender is asked.
     pub(super) path: Arc<str>,
+    /// The sender's previous held message with the same ordering key, which must be decided first.
+    pub(super) predecessor: Option<MessageId>,
 }
 
 /// The check-backs to senders, while this node leads.
@@ -39,6 +41,8 @@ pub(super) struct CheckBacks<'a> {
     caller: &'a ParticipantCaller,
     /// The senders with a check-back in flight, and the messages that they are asked about next.
     queues: HashMap<ServiceName, VecDeque<CheckBack>>,
+    /// The check-backs that wait for their predecessors, by the id of those.
+    successors: HashMap<MessageId, CheckBack>,
     /// Messages whose check-back is in flight, or whose decision is not written yet.
     in_progress: HashSet<MessageId>,
     /// Messages whose decision was written since the last scan began, which may still list them.
@@ -82,6 +86,7 @@ impl<'a> CheckBacks<'a> {
             ports,
             caller,
             queues: HashMap::new(),
+            successors: HashMap::new(),
             in_progress: HashSet::new(),
             written: HashSet::new(),
             undecided: HashMap::new(),
@@ -104,13 +109,21 @@ impl<'a> CheckBacks<'a> {
         // First check-backs go first, so that a sender's undecided messages cannot starve its others.
         overdue.sort_by_cached_key(|check_back| self.undecided.get(&check_back.held.id).map(|last| last.due));
         self.queues.values_mut().for_each(VecDeque::clear);
+        self.successors.clear();
         for check_back in overdue {
-            match self.queues.get_mut(&check_back.held.sender) {
-                Some(queue) => queue.push_back(check_back),
-                None => {
-                    self.queues.insert(check_back.held.sender.clone(), VecDeque::new());
-                    self.start(check_back);
-                }
+            match check_back.predecessor.filter(|id| !written.contains(id)) {
+                Some(predecessor) => drop(self.successors.insert(predecessor, check_back)),
+                None => self.enqueue(check_back),
+            }
+        }
+    }
+
+    fn enqueue(&mut self, check_back: CheckBack) {
+        match self.queues.get_mut(&check_back.held.sender) {
+            Some(queue) => queue.push_back(check_back),
+            None => {
+                self.queues.insert(check_back.held.sender.clone(), VecDeque::new());
+                self.start(check_back);
             }
         }
     }
@@ -132,7 +145,7 @@ impl<'a> CheckBacks<'a> {
         self.undecided.len() + self.in_progress.len() + self.written.len()
     }
 
-    fn start(&mut self, CheckBack { held, path }: CheckBack) {
+    fn start(&mut self, CheckBack { held, path, .. }: CheckBack) {
         let caller = self.caller;
         let revision = self.ports.registry.borrow().revision;
         self.in_progress.insert(held.id);
@@ -193,7 +206,14 @@ impl<'a> CheckBacks<'a> {
             self.in_progress.remove(id);
         }
         match result {
-            Ok(()) => self.written.extend(messages),
+            Ok(()) => {
+                for id in messages {
+                    self.written.insert(id);
+                    if let Some(next) = self.successors.remove(&id) {
+                        self.enqueue(next);
+                    }
+                }
+            }
             Err(error) => {
                 tracing::debug!(%error, "decisions about held messages could not be written; asking again later");
                 // More responses are of no use before a scan shows that the store works.

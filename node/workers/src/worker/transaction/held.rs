@@ -96,6 +96,7 @@ impl Scanner<'_> {
         let mut overdue = Vec::new();
         let mut longest = Duration::ZERO;
         let mut seen: HashSet<MessageId> = HashSet::new();
+        let mut last_of_key = HashMap::new();
         loop {
             let held = self.ports.store.held(now, after, PAGE_SIZE).await?;
             let Some(last) = held.last() else {
@@ -118,11 +119,15 @@ impl Scanner<'_> {
                         let resolution = self.resolve_by_transaction(&message, id, now).await?;
                         resolutions.extend(resolution.map(|resolution| (message.id, resolution)));
                     }
-                    HoldKind::Sender { ref path, check_at } if check_at <= now => {
-                        longest = longest.max(now.since(check_at));
-                        overdue.push(CheckBack { path: Arc::clone(path), held: message });
+                    HoldKind::Sender { ref path, check_at } => {
+                        let key = message.key.clone().map(|key| (message.sender.clone(), key));
+                        let predecessor = key.and_then(|key| last_of_key.insert(key, message.id));
+                        if check_at <= now {
+                            longest = longest.max(now.since(check_at));
+                            overdue.push(CheckBack { path: Arc::clone(path), held: message, predecessor });
+                        }
                     }
-                    HoldKind::Transaction(_) | HoldKind::Sender { .. } => {}
+                    HoldKind::Transaction(_) => {}
                 }
             }
             if !resolutions.is_empty() {

@@ -533,7 +533,7 @@ async fn end_holds(
     for transaction in transactions {
         let Some(decision) = transaction.decision() else { continue };
         for message in &transaction.messages {
-            messages.push((transaction.id, *message));
+            messages.push((transaction.id, *message, decision.at));
             resolutions.push((*message, HoldResolution::from(decision.outcome)));
         }
     }

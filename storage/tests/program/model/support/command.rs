@@ -71,6 +71,7 @@ pub(crate) enum Op {
     Drop(Vec<u8>),
     Trim(Vec<u8>),
     KeyRetention(u64),
+    ExtendLeases,
 }
 
 fn new() -> impl Strategy<Value = MessageSpec> {
@@ -114,6 +115,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Drop),
         1 => prop::collection::vec(0_u8..20, 1..8).prop_map(Op::Trim),
         1 => prop_oneof![Just(1), Just(86_400)].prop_map(Op::KeyRetention),
+        1 => Just(Op::ExtendLeases),
     ]
 }
 
@@ -218,9 +220,9 @@ impl CommandGenerator {
                 };
                 Command::Take { take, aging_interval: Duration::from_secs(1) }
             }
-            Op::Ack(all) => {
-                Command::Ack(all.iter().map(|number| Ack { message: id(*number), reply: None }).collect())
-            }
+            Op::Ack(all) => Command::Ack(
+                all.iter().map(|number| Ack { message: id(*number), attempt: None, reply: None }).collect(),
+            ),
             Op::ClaimOne(number) => {
                 let lease = Duration::from_secs(8);
                 Command::ClaimOne(ClaimOne { owner: NodeId(1), term: 1, message: id(*number), lease })
@@ -231,6 +233,7 @@ impl CommandGenerator {
                 until: Timestamp::EPOCH,
                 retention: Duration::ZERO,
             }),
+            Op::ExtendLeases => Command::ExtendLeases(Duration::from_secs(5)),
             Op::KeyRetention(seconds) => Command::SetKeyRetention(Duration::from_secs(*seconds)),
             Op::Drop(all) => Command::DropDeadLetters(all.iter().copied().map(id).collect()),
         })

@@ -61,6 +61,7 @@ pub(crate) struct Model {
     places: u64,
     late: i64,
     key_retention: Option<i64>,
+    is_v0_4: bool,
 }
 
 fn status(word: &str) -> Status {
@@ -137,11 +138,30 @@ impl Row {
 impl Model {
     pub(crate) fn apply(&mut self, now: i64, request: RequestId, command: &Command) -> Reply {
         let reply = self.run(now, request, command);
+        self.is_v0_4 |= matches!(
+            command,
+            Command::ExtendLeases(_) | Command::SetKeyRetention(_) | Command::TrimHistory(_)
+        );
+        let ready: Vec<_> = self
+            .rows
+            .values()
+            .filter(|row| row.is_ready())
+            .map(|row| (row.new.target.clone(), row.due))
+            .collect();
+
         let mut open: Vec<&mut Row> = self.rows.values_mut().filter(|row| row.open()).collect();
         open.sort_by_key(|row| row.place);
         let mut keys = BTreeSet::new();
         for row in open {
+            let was_ready = row.is_ready();
             row.is_head = keys.insert((row.new.target.clone(), row.new.ordering_key.clone()));
+            if self.is_v0_4 && row.is_ready() && !was_ready {
+                let front = ready
+                    .iter()
+                    .filter(|(target, _)| *target == row.new.target)
+                    .fold(now, |front, (_, due)| front.min(*due));
+                row.due = row.due.max(front);
+            }
         }
         reply
     }
@@ -184,6 +204,17 @@ impl Model {
                     pruned: (before - self.rows.len()) as u64,
                     ..SweepReport::default()
                 })
+            }
+            Command::ExtendLeases(by) => {
+                for (_, end) in self
+                    .rows
+                    .values_mut()
+                    .filter_map(|row| row.claim.as_mut())
+                    .filter(|(owner, _)| *owner == 0)
+                {
+                    *end = (*end).max(now + by.as_millis() as i64);
+                }
+                Reply::Settled(Vec::new())
             }
             Command::SetKeyRetention(retention) => {
                 self.key_retention = Some(retention.as_millis() as i64);

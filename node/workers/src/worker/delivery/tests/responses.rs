@@ -2,7 +2,9 @@
 
 use hub_core::control::Formats;
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
-use hub_core::message::{Attempt, Extras};
+use hub_core::id::SagaId;
+use hub_core::message::{Attempt, Extras, SagaExtras};
+use hub_core::origin::{SagaOrigin, SagaPhase};
 use hub_core::registry::Secret;
 use hub_core::time::Timestamp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -135,8 +137,8 @@ async fn a_deferral_is_a_retry_until_the_upgrade_is_finished() {
 }
 
 #[tokio::test]
-async fn a_deferral_passes_the_claim_to_the_consumer_and_frees_the_slot() {
-    let target = Target::start(|_| Action::With(202, "hub-defer", "600".to_owned())).await;
+async fn a_deferral_with_any_2xx_passes_the_claim_to_the_consumer_and_frees_the_slot() {
+    let target = Target::start(|_| Action::With(200, "hub-defer", "600".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
     harness.registry.send_modify(|state| state.formats = Formats::V0_3);
     harness.register(service("combat", &[&target.url]));
@@ -324,6 +326,24 @@ async fn an_address_that_is_refused_costs_no_retry_and_rests_the_target() {
     assert_eq!(attempt.error_class.as_deref(), Some("guarded"));
     harness.send_and_wait_elsewhere().await;
     assert_eq!(harness.queue.row(id).ends.len(), 1);
+    assert!(target.requests().is_empty());
+    harness.finish().await;
+}
+
+#[tokio::test]
+async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
+    let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("courier", &[&target.url]));
+    let id = SagaId(uuid::Uuid::nil());
+    harness.registry.send_modify(|state| state.restored_sagas = imbl::OrdMap::unit(id, Timestamp::MAX));
+
+    let origin = SagaOrigin { id, step: "ship".parse().unwrap(), phase: SagaPhase::Action };
+    let saga = Some(SagaExtras { origin, replies: "{}".to_owned() });
+    let mut message = harness.message("courier");
+    message.extras = Some(Extras { saga, ..Extras::default() }.into());
+
+    harness.wait_status(harness.send(message), Status::Expired).await;
     assert!(target.requests().is_empty());
     harness.finish().await;
 }

@@ -46,7 +46,13 @@ fn hold_for_slow(harness: &Harness, count: usize) -> Vec<MessageId> {
     ids.sort_unstable();
     for id in &ids {
         let hold = HoldKind::Sender { path: "/check".into(), check_at: at };
-        harness.store.insert(HeldMessage { id: *id, sender: "slow".parse().unwrap(), hold, created_at: at });
+        harness.store.insert(HeldMessage {
+            id: *id,
+            sender: "slow".parse().unwrap(),
+            key: None,
+            hold,
+            created_at: at,
+        });
     }
     ids
 }
@@ -113,4 +119,28 @@ async fn a_sender_is_not_asked_about_a_queued_message_that_it_has_confirmed_itse
     let reply = work_until(&mut resolver, slow.question(waiting[0])).await;
     reply.send(COMMITTED).unwrap();
     work_until(&mut resolver, slow.question(waiting[2])).await;
+}
+
+#[tokio::test]
+async fn a_held_message_waits_for_the_decision_on_the_previous_one_of_its_key() {
+    let harness = with_idle_coordinator(&[]);
+    let mut slow = SlowSender::start(&harness).await;
+    let at = harness.clock.now().minus(LONG_TIMEOUT);
+    let [undecided, _behind, first, second] = ["a", "a", "b", "b"].map(|key| {
+        let id = harness.ids.message_id(at);
+        let key = Some(("ledger".parse().unwrap(), key.into()));
+        let hold = HoldKind::Sender { path: "/check".into(), check_at: at };
+        harness.store.insert(HeldMessage { id, sender: "slow".parse().unwrap(), key, hold, created_at: at });
+        id
+    });
+    let mut resolver = HeldMessageResolver::new(&harness.ports, &harness.caller);
+
+    let (resolved, ()) = tokio::join!(resolver.resolve_once(), async {
+        for (id, response) in [(undecided, "{}"), (first, COMMITTED), (second, COMMITTED)] {
+            slow.question(id).await.send(response).unwrap();
+        }
+    });
+
+    resolved.unwrap();
+    assert!(slow.questions.is_empty());
 }

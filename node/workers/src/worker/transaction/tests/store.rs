@@ -26,7 +26,7 @@ pub(crate) struct Store {
 
 impl Store {
     pub(super) fn hold(&self, id: MessageId, hold: HoldKind, created_at: Timestamp) {
-        self.insert(HeldMessage { id, sender: "story".parse().unwrap(), hold, created_at });
+        self.insert(HeldMessage { id, sender: "story".parse().unwrap(), key: None, hold, created_at });
     }
 
     pub(super) fn insert(&self, held: HeldMessage) {

@@ -1,0 +1,43 @@
+//! Which messages are strict. The stores know no registrations, so a message gets its mode when it is accepted, and keeps it.
+
+use super::State;
+use crate::id::ServiceName;
+use crate::message::NewMessage;
+use crate::topic::MetadataValues;
+
+impl State {
+    /// Makes a message with an ordering key strict if its target is, or a subscriber that would get it.
+    pub fn apply_ordering(&self, message: &mut NewMessage) {
+        if message.ordering_key.is_none() {
+            return;
+        }
+
+        let has_strict_target = self.services.get(&message.target).is_some_and(|target| target.is_strict());
+        if has_strict_target || !self.strict_subscribers(message).is_empty() {
+            message.make_strict();
+        }
+    }
+
+    /// The subscribers that would get a strict copy of this message.
+    #[must_use]
+    pub fn strict_subscribers(&self, message: &NewMessage) -> Vec<&ServiceName> {
+        if message.ordering_key.is_none() {
+            return Vec::new();
+        }
+
+        let is_strict_taker = |name| {
+            self.services
+                .get(name)
+                .is_some_and(|service| service.is_strict() && service.accepts(&message.message_type))
+        };
+        let subscriptions = self.subscriptions.get(&message.target).into_iter().flatten();
+        subscriptions
+            .filter(|(name, _)| is_strict_taker(*name))
+            .filter(|(_, subscription)| {
+                subscription
+                    .matches(&message.message_type, &MetadataValues::parse(message.metadata.as_deref()))
+            })
+            .map(|(name, _)| name)
+            .collect()
+    }
+}
