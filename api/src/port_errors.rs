@@ -267,6 +267,10 @@ impl From<AcceptRefusal> for Problem {
                 };
                 Self::new(code::BACKLOG_FULL, detail).bound(name).retry_after(retry_after)
             }
+            AcceptRefusal::NotReplaceable => {
+                let detail = "the message in `replaces` is no dead letter: somebody may have replayed, discarded or replaced it";
+                Self::new(code::MESSAGE_CONFLICT, detail)
+            }
             AcceptRefusal::Unstorable => {
                 let detail = "holds a character that the message database cannot store: write it as an escape (\\u65e5)";
                 Self::fields(vec![FieldError::invalid("", detail)])

@@ -222,6 +222,11 @@ impl Problem {
         self
     }
 
+    /// The same problem under another code.
+    pub(crate) fn with_code(self, code: Code) -> Self {
+        Self { code, ..self }
+    }
+
     /// Marks the outcome as unknown.
     #[must_use]
     pub fn outcome_unknown(mut self) -> Self {

@@ -13,6 +13,7 @@ const PLACEHOLDER: &str = "‹content›";
 /// The parts of the form.
 #[derive(Debug, Serialize)]
 pub(crate) struct Correction {
+    path: String,
     /// The body of the call, without the content.
     body: String,
     /// The body for `curl`.
@@ -29,5 +30,12 @@ pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>
     };
     let body = compact(&serde_json::to_string(&MessageInput { content: None, ..request })?);
     let by_hand = format!(r#"{},"content":{PLACEHOLDER}}}"#, body.strip_suffix('}').unwrap_or(&body));
-    Ok(Some(Correction { body, by_hand, command: command::messages_send(message, PLACEHOLDER) }))
+
+    let query = if message.needs_replacement() { format!("?replaces={}", message.id) } else { String::new() };
+    Ok(Some(Correction {
+        path: format!("/api/v1/messages{query}"),
+        body,
+        by_hand,
+        command: command::messages_send(message, PLACEHOLDER),
+    }))
 }

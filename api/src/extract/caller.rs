@@ -106,6 +106,17 @@ impl Caller {
         Err(foreign_service_problem(&self.0, "subscribes", service, Scope::ClusterAdmin))
     }
 
+    /// Requires the right to make `service` both strict and a subscriber.
+    pub(crate) fn require_strict_subscriber(&self, service: &ServiceName) -> Result<(), Problem> {
+        if self.0.has_scope(Scope::TopicsManage) || self.0.has_scope(Scope::ClusterAdmin) {
+            return Ok(());
+        }
+        let detail = format!(
+            "the token needs the scope topics:manage: as a strict subscriber, {service} can hold up publishers"
+        );
+        Err(Problem::new(code::SCOPE, detail).required_scope(Scope::TopicsManage))
+    }
+
     /// Whether the caller may see the state of every message.
     pub(crate) fn can_see_all(&self) -> bool {
         self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)

@@ -3,7 +3,7 @@
 use hub_core::delivery::{AttemptOutcome, DeadReason};
 use hub_core::outlier::CooldownCause;
 use hub_core::port::{CheckStatus, Group, Role};
-use hub_core::registry::{BodyFormat, DeliveryMode, KeyFormat, PauseCause};
+use hub_core::registry::{BodyFormat, DeliveryMode, KeyFormat, KeyOrdering, PauseCause};
 use hub_core::transaction::{self, BranchState, Call};
 use hub_core::{job, message, saga, schedule};
 
@@ -304,6 +304,12 @@ pub(super) const ALL: &[StringEnum] = &[
         "How a service gets its messages, or that it is a topic.",
         all!(DeliveryMode: Push, Pull, Topic),
         &[("mode", &["DeliveryView", "HealthSummary"])],
+    ),
+    string_enum(
+        "KeyOrdering",
+        "What a dead letter does to its ordering key.",
+        all!(KeyOrdering: SkipDeadLetters, Strict),
+        &[("ordering", &["DeliveryInput", "DeliveryView"])],
     ),
     string_enum(
         "BodyFormat",

@@ -86,10 +86,12 @@ const REGISTRATION: &[Code] = &[
     code::WRONG_MODE,
     code::SECRET_MISMATCH,
     code::BRANCHES_OPEN,
+    code::NAME_IN_USE,
+    code::STORE_UNAVAILABLE,
 ];
 /// Changes of a service that can be guarded with its revision.
 const GUARDED: &[Code] = &[code::NO_SERVICE, code::NODE_BEHIND, code::REVISION, code::WRONG_MODE];
-const REMOVAL: &[Code] = &[code::BACKLOG_LEFT, code::BRANCHES_OPEN];
+const REMOVAL: &[Code] = &[code::BACKLOG_LEFT, code::BRANCHES_OPEN, code::NAME_IN_USE];
 const OWNERS: &[Scope] = &[Scope::ServicesRegister, Scope::ClusterAdmin];
 const VIEWERS: &[Scope] = &[Scope::ServicesRead, Scope::ClusterAdmin];
 const TOPIC_VIEWERS: &[Scope] =
@@ -152,6 +154,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "getService" | "getServiceRoutes" | "getServiceHealth" => {
             (Some(VIEWERS), &[CONTROL, &[code::NO_SERVICE]])
         }
+        "listBlockedKeys" => (Some(READERS), &[CONTROL, STORE, &[code::NO_SERVICE]]),
         "getServiceBacklog" => (Some(VIEWERS), &[CONTROL, STORE, &[code::NO_SERVICE]]),
         "listServices" | "listServiceHealth" | "watchServices" => (Some(VIEWERS), &[CONTROL]),
         "heartbeatInstance" => (
@@ -176,7 +179,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "removeNode" => (Some(OPERATORS), &[NO_BODY, CLUSTER]),
         "drainNode" | "undrainNode" => (Some(OPERATORS), &[BODY, CLUSTER]),
         "transferLeader" => (Some(OPERATORS), &[BODY, CLUSTER, &[code::NO_GROUP]]),
-        "resumeCluster" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE]),
+        "resumeCluster" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, STORE_WRITE]),
         "finishUpgrade" => (Some(OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::OLD_NODES]]),
         "listServiceStats" => (Some(&[Scope::ServicesRead, Scope::ClusterAdmin]), &[CONTROL]),
         "getOverview" | "getStats" => {
@@ -247,10 +250,19 @@ fn topic_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "listTopics" => (TOPIC_VIEWERS, &[CONTROL]),
         "getTopic" => (TOPIC_VIEWERS, &[CONTROL, &[code::NO_TOPIC]]),
-        "createTopic" => {
-            (TOPIC_MANAGERS, &[BODY, CONTROL, CONTROL_WRITE, &[code::WRONG_MODE, code::REGISTRY_FULL]])
+        "createTopic" => (
+            TOPIC_MANAGERS,
+            &[
+                BODY,
+                CONTROL,
+                CONTROL_WRITE,
+                STORE,
+                &[code::WRONG_MODE, code::REGISTRY_FULL, code::NAME_IN_USE],
+            ],
+        ),
+        "deleteTopic" => {
+            (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, STORE, &[code::NO_TOPIC, code::NAME_IN_USE]])
         }
-        "deleteTopic" => (TOPIC_MANAGERS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_TOPIC]]),
         "subscribe" => (
             SUBSCRIBERS,
             &[BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::WRONG_MODE, code::TOO_MANY_SUBSCRIBERS]],

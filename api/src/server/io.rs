@@ -6,7 +6,7 @@ use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -31,8 +31,6 @@ pub(super) struct Activity {
     expired: AtomicUsize,
     /// Set when the input of an HTTP/1 connection has ended.
     pub(super) half_close: HalfClose,
-    /// Whether the current request waits for changes.
-    is_watch: AtomicBool,
 }
 
 const TIMEOUT_LABELS: [&str; 4] = ["", "header_timeout", "idle_timeout", "write_timeout"];
@@ -54,12 +52,11 @@ impl Activity {
             idle_since_ms: AtomicU64::new(0),
             expired: AtomicUsize::new(0),
             half_close: HalfClose::default(),
-            is_watch: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn begin(self: &Arc<Self>, is_watch: bool) -> RequestGuard {
-        self.is_watch.store(is_watch, Ordering::Relaxed);
+    pub(super) fn begin(self: &Arc<Self>) -> RequestGuard {
+        self.half_close.begin_request();
         self.requests_started.fetch_add(1, Ordering::Relaxed);
         self.in_flight.fetch_add(1, Ordering::Relaxed);
         RequestGuard { activity: Arc::clone(self) }
@@ -254,7 +251,7 @@ impl TimeoutStream {
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         self.is_write_pending = written.is_pending();
-        if written.is_ready() || !self.activity.is_watch.load(Ordering::Relaxed) {
+        if written.is_ready() || !self.activity.half_close.has_waiter() {
             self.write_timer = None;
             return written;
         }

@@ -244,12 +244,9 @@ impl Server {
         let request_activity = Arc::clone(&activity);
         let service = service_fn(move |mut request: Request<Incoming>| {
             origin.map(|origin| request.extensions_mut().insert(origin));
-            let is_watch = ["/watch", "/outcome"].iter().any(|end| request.uri().path().ends_with(end));
-            if is_watch {
-                request.extensions_mut().insert(request_activity.half_close.clone());
-            }
+            request.extensions_mut().insert(request_activity.half_close.clone());
             // Not within the future: the library may read the end of the input before it first polls that.
-            let guard = request_activity.begin(is_watch);
+            let guard = request_activity.begin();
             Arc::clone(&server).handle(request, Arc::clone(&request_activity), guard)
         });
         let builder = self.builder();

@@ -251,8 +251,13 @@ async fn services_get_the_calls_that_the_document_describes() {
     check(&document, "status", &callback(None).request(patience).unwrap());
 
     let hold = HoldKind::Transaction(transaction.id);
-    let held =
-        HeldMessage { id: record.message.id, sender: service.name.clone(), hold, created_at: now.time };
+    let held = HeldMessage {
+        id: record.message.id,
+        sender: service.name.clone(),
+        key: None,
+        hold,
+        created_at: now.time,
+    };
     let asked = check_back_request(&held, "/outbox/check", (service, instance), now, patience).unwrap();
     check(&document, "held-message", &asked);
 }

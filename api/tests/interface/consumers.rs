@@ -228,3 +228,22 @@ async fn a_publication_names_one_topic_and_no_service() {
     }
     assert!(harness.fakes.store.records.lock().is_empty());
 }
+
+#[tokio::test]
+async fn the_refused_cancellation_of_a_leased_message_names_the_nack() {
+    let (harness, path) = received(json!({})).await;
+
+    let problem = harness.call(Call::delete(&path).admin()).await.expect(409).json();
+
+    assert!(problem["detail"].as_str().unwrap().contains("--attempt 1"), "{problem}");
+}
+
+#[tokio::test]
+async fn a_correction_must_have_the_target_and_the_key_of_its_original() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = send(&harness, json!({"target_service": "printer", "ordering_key": "tray-1"})).await;
+
+    let response = harness.send(&format!("?replaces={id}"), json!({"target_service": "stock"})).await;
+
+    assert_eq!(response.expect(422).pointers(), ["/target_service", "/ordering_key"]);
+}

@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::delivery::{Ack, Claim, ConsumerLease, Nack, RetryPolicy, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{ClaimHolder, ClaimSummary, Cursor, Page, Record, Status, Summary};
+use hub_core::message::{
+    BlockedKey, BlockedKeyCount, ClaimHolder, ClaimSummary, Cursor, Page, Record, Status, Summary,
+};
 use hub_core::port::{
-    AckOutcome, Claimed, Consistency, ConsumerQueue, Consumers, MessageWatcher, Receive, StoreError,
-    StoreListener, Take,
+    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, Consumers, MessageWatcher, Receive,
+    StoreError, StoreListener, Take,
 };
 
 use crate::fakes::FakeStore;
@@ -61,6 +63,27 @@ impl ConsumerQueue for FakeConsumers {
             Claimed { claim, message: record.message.clone(), retry_count: 0, last_error: None }
         };
         Ok(due.take(take.count as usize).map(lease).collect())
+    }
+
+    async fn take_exhausted(&self, _: Take, _: u32, _: Instant) -> Result<Vec<Claimed>, StoreError> {
+        panic!("only a worker does that")
+    }
+
+    async fn blocked_keys(&self, _: &ServiceName, _: u32) -> Result<Vec<BlockedKey>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn backlog_refusal(
+        &self,
+        _: &ServiceName,
+        _: u64,
+        _: Instant,
+    ) -> Result<Option<AcceptRefusal>, StoreError> {
+        Ok(None)
     }
 
     async fn ack(&self, acks: Vec<Ack>, _: Instant) -> Result<Vec<AckOutcome>, StoreError> {

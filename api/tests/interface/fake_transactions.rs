@@ -57,6 +57,7 @@ impl TransactionStore for FakeStore {
             .map(|new| HeldMessage {
                 id: new.id,
                 sender: new.sender.clone(),
+                key: None,
                 hold: new.hold.clone().unwrap(),
                 created_at: new.created_at,
             })

@@ -265,6 +265,21 @@ async fn a_half_close_ends_a_watch_with_a_response() {
 }
 
 #[tokio::test]
+async fn a_half_close_ends_the_wait_of_a_consumer_and_of_a_sender() {
+    let running = serve(Harness::with_all_modes(|_| {}).await, |_| {}).await;
+    let message = r#"{"sender_service":"shop","target_service":"stock","message_type":"t","content":1}"#;
+
+    for (line, body, status) in [
+        ("POST /api/v1/services/printer/receive", r#"{"wait_seconds":60}"#, "HTTP/1.1 200 "),
+        ("POST /api/v1/messages?wait=60", message, "HTTP/1.1 202 "),
+    ] {
+        let text =
+            half_closed(&running, line, &format!("content-length: {}\r\n\r\n{body}", body.len())).await;
+        assert!(text.starts_with(status), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn a_half_close_does_not_cut_a_response_that_exceeds_the_socket_buffers() {
     let running = serve_without_timeouts().await;
     let path = "x".repeat(700);

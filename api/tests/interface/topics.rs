@@ -95,3 +95,29 @@ async fn topics_and_pull_services_raise_no_finding_and_are_never_called() {
         assert_eq!(call(begin).await.expect(422).pointers(), ["/participants/0/service"]);
     }
 }
+
+#[tokio::test]
+async fn being_both_strict_and_subscribed_needs_topics_manage_whichever_comes_second() {
+    let own = token("printer", &[Scope::TopicsSubscribe, Scope::ServicesRegister]);
+    let manager = token("printer", &[Scope::TopicsSubscribe, Scope::ServicesRegister, Scope::TopicsManage]);
+    let subscribe: fn() -> Call = || Call::put("/api/v1/topics/orders/subscriptions/printer");
+    let make_strict: fn() -> Call = || {
+        Call::post("/api/v1/services/register")
+            .json(&json!({"name": "printer", "delivery": {"ordering": "strict"}}))
+    };
+
+    for [(first, first_status), (second, second_status)] in
+        [[(subscribe, 201), (make_strict, 200)], [(make_strict, 200), (subscribe, 201)]]
+    {
+        let harness = Harness::with_all_modes(|_| {}).await;
+        harness.call(first().token(&own)).await.expect(first_status);
+
+        harness.call(second().token(&own)).await.rejected(code::SCOPE);
+        harness.call(second().token(&manager)).await.expect(second_status);
+
+        // As at each start of the service.
+        for repeat in [first, second] {
+            harness.call(repeat().token(&own)).await.expect(200);
+        }
+    }
+}

@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
+use hub_types::consumer::AttemptAck;
 use message_hub_client::{AckInput, Call, Client, ExtendInput, NackInput, ReceiveInput};
 use serde::Serialize;
 
@@ -32,6 +33,9 @@ pub(super) enum Command {
     Ack {
         /// The message.
         id: MessageId,
+        /// The attempt that did the work. If a later one holds the message, its ordering key waits for that.
+        #[arg(long, value_name = "N")]
+        attempt: Option<u32>,
         /// The reply for its sender; @FILE reads a file, - reads standard input.
         #[arg(long, value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
         reply: Option<String>,
@@ -88,9 +92,14 @@ pub(super) async fn run(client: &Client, output: Output, command: Command) -> Re
             let response = client.send(if wait.is_some() { call.long() } else { call }).await?;
             return output.page(&response.body, RECEIVED);
         }
-        Command::Ack { id, reply } => {
+        Command::Ack { id, attempt, reply } => {
             let reply = reply.map(|text| json_text("--reply", &text)).transpose()?;
-            client.send(post(&format!("messages/{id}/ack"), &AckInput { reply })?).await?
+            client
+                .send(post(
+                    &format!("messages/{id}/ack"),
+                    &AttemptAck { attempt, input: &AckInput { reply } },
+                )?)
+                .await?
         }
         Command::Nack { lease: LeaseArgs { id, attempt }, delay, reject, reason } => {
             let input = NackInput { attempt, delay_seconds: delay, reject, reason };

@@ -265,6 +265,11 @@ pub(super) fn with_wait(mut call: Call, seconds: Option<u32>) -> Call {
 
 /// Shows a message that was just accepted, and how to see what becomes of it.
 fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
+    if crate::output::parse(&response.body)?.get("deleted").is_some() {
+        note("the message has ended since, and is deleted");
+        return output.item(&response.body, &[("id", "/id"), ("created", "/created_at")]);
+    }
+
     output.item(&response.body, &[("id", "/id"), ("status", "/status"), ("created", "/created_at")])?;
     if output.is_table() {
         let AcceptedView { id, .. } = response.json()?;

@@ -53,7 +53,9 @@ impl Resend {
         }
         let request = message.to_input(ResendKind::Unchanged).map_err(Failure::failed)?;
         let body = serde_json::to_string(&request).map_err(Failure::failed)?;
-        let call = Call::post("/api/v1/messages").json(body).key(self.idempotency_key);
+        // Only where it is needed: nodes before 0.4 refuse the parameter.
+        let query = if message.schedule.is_some() { format!("?resends={id}") } else { String::new() };
+        let call = Call::post(format!("/api/v1/messages{query}")).json(body).key(self.idempotency_key);
         match client.send(call).await {
             Ok(response) => show_accepted(output, &response),
             Err(error) => Err(unregistered::send_failure(client, &message.target_service, error).await),

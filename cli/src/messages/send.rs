@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap_complete::ArgValueCompleter;
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::time::Timestamp;
 use message_hub_client::{Answer, Call, Client, MessageInput, MessageOutcomeView, MessageStatus, push_query};
 use secrecy::SecretString;
@@ -48,6 +48,9 @@ pub(super) struct Send {
     /// Messages with the same target and key are delivered one at a time, in order.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with_all = ["delay", "deliver_at"])]
     ordering_key: Option<String>,
+    /// Discard this dead letter in the same write. If it blocks its ordering key, take its place.
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    replaces: Option<MessageId>,
     /// Wait for the target's reply, for up to 1m. Exit code 1 if the message fails, 4 if it is still open.
     #[arg(long, value_parser = time_args::seconds_between(1, 60), value_name = "DURATION", conflicts_with = "file")]
     wait: Option<u32>,
@@ -149,7 +152,12 @@ fn build_call(message: &Send, subject: Option<String>) -> Result<Call, Failure> 
             "the sender is missing: give --sender, or a token that names a service".to_owned(),
         ));
     }
-    let path = path("/api/v1/messages", message.allow_unregistered);
+
+    let mut path = path("/api/v1/messages", message.allow_unregistered);
+    if let Some(id) = message.replaces {
+        push_query(&mut path, "replaces", &id.to_string());
+    }
+
     let call = Call::post(path).json(body(message, subject)?).key(message.idempotency_key.clone());
     Ok(with_wait(call, message.wait))
 }

@@ -14,7 +14,7 @@ use super::BASE;
 /// Settings without an option. Deliveries and health checks have more of them.
 const PRESERVED_SETTINGS: [&str; 4] = ["version", "retry", "breaker", "metadata"];
 /// The settings of deliveries and of the health check that have an option.
-const DELIVERY_OPTIONS: &[&str] = &["path", "timeout_ms", "max_concurrency", "rate_per_second"];
+const DELIVERY_OPTIONS: &[&str] = &["ordering", "path", "timeout_ms", "max_concurrency", "rate_per_second"];
 const HEALTH_CHECK_OPTIONS: &[&str] = &["kind", "path", "interval_s"];
 
 /// The backoff between two tries to read a service while the cluster has no leader.

@@ -76,6 +76,8 @@ enum Command {
     Routes(Name),
     /// Show how many messages wait for a service, and since when.
     Backlog(Name),
+    /// List the ordering keys of a service that make no progress, each with a command that helps.
+    BlockedKeys(Name),
     /// Change the secret that signs deliveries to a service.
     Secret(secret::Secret),
 }
@@ -198,6 +200,16 @@ const BACKLOG: &[Column] = &[
     ("accepted", "/accepted_total"),
     ("delivered", "/delivered_total"),
     ("dead letters", "/dead_letters"),
+    ("open sagas", "/open_sagas"),
+    ("schedules", "/schedules"),
+];
+
+const BLOCKED_KEYS: &[Column] = &[
+    ("KEY", "/ordering_key"),
+    ("CAUSE", "/cause"),
+    ("SINCE", "/since"),
+    ("WAITING", "/waiting"),
+    ("ACTION", "/action"),
 ];
 
 const BASE: &str = "/api/v1/services";
@@ -208,7 +220,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     match &args.command {
         Command::Register(register) => return register.run(&client, output).await,
         Command::Watch(watched) => return watched.list_watch().run(&client, output).await,
-        Command::Deregister(removal) => removal.confirm()?,
+        Command::Deregister(removal) => removal.confirm(&client).await?,
         _ => {}
     }
     // Each repeat would send another test message.
@@ -235,6 +247,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Routes(_) => show_with_list(output, &response.body, ROUTE, "/instances", ROUTES),
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
         Command::Backlog(_) => output.item(&response.body, BACKLOG),
+        Command::BlockedKeys(_) => {
+            output.page(&response.body, BLOCKED_KEYS)?;
+            if output::parse(&response.body)?.get("more").is_some_and(|more| more == true) {
+                output::note("more keys are blocked; these have been blocked the longest");
+            }
+            Ok(())
+        }
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
@@ -309,6 +328,7 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         }
         Command::Routes(service) => Call::get(service_path(&service.name, "/routes")),
         Command::Backlog(service) => Call::get(service_path(&service.name, "/backlog")),
+        Command::BlockedKeys(service) => Call::get(service_path(&service.name, "/blocked-keys")),
         Command::Secret(secret) => secret.call()?,
     })
 }
@@ -375,6 +395,10 @@ mod tests {
             (vec!["watch", "--tag", "a"], "GET /api/v1/services/watch?tag=a"),
             (vec!["get", "a"], "GET /api/v1/services/a"),
             (vec!["deregister", "a", "--drain"], "DELETE /api/v1/services/a?drain=true"),
+            (
+                vec!["deregister", "a", "--drain", "--force"],
+                "DELETE /api/v1/services/a?drain=true&force=true",
+            ),
             (vec!["deregister", "a", "--instance", "i-1"], "DELETE /api/v1/services/a/instances/i-1"),
             (vec!["remove", "a", "--yes"], "DELETE /api/v1/services/a"),
             (vec!["delete", "a"], "DELETE /api/v1/services/a"),

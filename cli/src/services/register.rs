@@ -26,11 +26,14 @@ pub(super) struct Register {
     #[arg(required_unless_present = "file")]
     name: Option<ServiceName>,
     /// The base URL of each instance.
-    #[arg(value_name = "ADDRESS", required_unless_present_any = ["file", "mode"], required_if_eq("mode", "push"), value_parser = Addresses::parse)]
+    #[arg(value_name = "ADDRESS", required_unless_present_any = ["file", "mode", "ordering"], required_if_eq("mode", "push"), value_parser = Addresses::parse)]
     addresses: Vec<Addresses>,
     /// Whether the hub calls its instances, or its consumers receive messages [default: as it is, or push].
     #[arg(long, value_parser = ["push", "pull"], conflicts_with = "file")]
     mode: Option<String>,
+    /// Whether an ordering key goes on past a dead letter, or waits for it [default: as it is, or skip_dead_letters].
+    #[arg(long, value_parser = ["skip_dead_letters", "strict"], conflicts_with = "file")]
+    ordering: Option<String>,
     /// The whole registration as JSON; - reads standard input.
     #[arg(long, value_name = "FILE|-", conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
         "health_check", "health_interval", "max_concurrency", "rate"])]
@@ -88,6 +91,8 @@ struct Body<'a> {
 struct Delivery<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     mode: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ordering: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,12 +205,14 @@ impl Register {
 
     fn delivery(&self) -> Option<Delivery<'_>> {
         let wanted = self.mode.is_some()
+            || self.ordering.is_some()
             || self.path.is_some()
             || self.attempt_timeout.is_some()
             || self.max_concurrency.is_some()
             || self.rate.is_some();
         wanted.then(|| Delivery {
             mode: self.mode.as_deref(),
+            ordering: self.ordering.as_deref(),
             path: self.path.as_deref(),
             timeout_ms: self.attempt_timeout.map(|seconds| seconds.saturating_mul(1000)),
             max_concurrency: self.max_concurrency,

@@ -90,16 +90,14 @@ impl Expected {
         let mut corrected = delivered.clone();
         corrected["priority"] = json!(priority);
         corrected["keep_reply"] = json!(keep_reply);
-        corrected["max_retries"] = Value::Null;
+        corrected["max_retries"] = json!(max_retries);
         corrected["deliver_at"] = Value::Null;
         corrected["expires_at"] = Value::Null;
 
         let mut resent = corrected.clone();
-        resent["max_retries"] = json!(max_retries);
         resent["metadata"]["resent_from"] = json!(id);
 
         let mut read = corrected.clone();
-        read["max_retries"] = json!(max_retries);
         read["deliver_at"] = json!(deliver_at);
         read["expires_at"] = json!(expires_at);
         Ok(Self { read, delivered, resent, corrected })

@@ -31,6 +31,8 @@ export interface ConsumeOptions {
 
 /** Short, because a shutdown waits for the last poll: aborting it could drop messages that are leased already. */
 const POLL_MS = 2000;
+/** After an outage, the hub waits only ten seconds for an extension. */
+const EXTEND_RETRY_MS = 1000;
 /** Time for the last acks and nacks after the shutdown timeout. */
 const REPORT_MS = 5000;
 const MAX_RECEIVE = 100;
@@ -51,7 +53,7 @@ export class Consumer {
   readonly #jobs = new Map<Promise<void>, AbortController>();
   #isStopping = false;
   #wakePoller = () => {};
-  #pendingAcks: string[] = [];
+  #pendingAcks: Message[] = [];
   #lastAckBatch = Promise.resolve();
 
   constructor(
@@ -150,7 +152,9 @@ export class Consumer {
   async #keepLease({ id, attempt }: Message, signal: AbortSignal): Promise<void> {
     const intervalMs = (this.#leaseSeconds * 1000) / 3;
     const call = { body: { attempt, seconds: this.#leaseSeconds }, timeoutMs: 2 * intervalMs, signal };
-    while (await sleep(intervalMs, signal)) {
+    let delayMs = intervalMs;
+    while (await sleep(delayMs, signal)) {
+      delayMs = intervalMs;
       try {
         await this.transport.run("POST", path("messages", id, "extend"), call);
       } catch (error) {
@@ -160,6 +164,7 @@ export class Consumer {
           `cannot extend the lease of ${id}, which may arrive again: ${String(error)}`,
         );
         if (error instanceof HubError && error.code === codes.messageConflict) return;
+        delayMs = Math.min(intervalMs, EXTEND_RETRY_MS);
       }
     }
   }
@@ -169,19 +174,22 @@ export class Consumer {
     // A saga drops a long reply anyway, and would take a rejection to mean that the step is not done.
     if (reply === NO_REPLY || (isTooLarge && message.saga)) {
       // Sends at once, or with all that finish while the previous batch is in flight.
-      if (this.#pendingAcks.push(message.id) === 1)
+      if (this.#pendingAcks.push(message) === 1)
         this.#lastAckBatch = this.#lastAckBatch.then(() => this.#flushAcks());
       await this.#lastAckBatch;
     } else if (isTooLarge) {
       await this.#nack(message, new Reject("the handler succeeded, but its reply is over 64 KiB"));
     } else {
-      await this.#report(path("messages", message.id, "ack"), { reply: JSON.parse(reply) as unknown });
+      const body = { reply: JSON.parse(reply) as unknown };
+      await this.#report(path("messages", message.id, "ack"), body, { attempt: message.attempt });
     }
   }
 
   async #flushAcks(): Promise<void> {
-    const ids = this.#pendingAcks.splice(0);
-    const response = await this.#report<Schemas["AckBatchView"]>("/messages/ack", { ids });
+    const messages = this.#pendingAcks.splice(0);
+    const ids = messages.map(({ id }) => id);
+    const attempts = messages.map(({ attempt }) => attempt);
+    const response = await this.#report<Schemas["AckBatchView"]>("/messages/ack", { ids }, { attempts });
     response?.results.forEach((result, index) => {
       if ("code" in result)
         this.transport.logger.warn(`the hub refused the ack of ${ids[index]}: ${result.detail}`);
@@ -202,10 +210,14 @@ export class Consumer {
     });
   }
 
-  async #report<T>(target: string, body: object): Promise<T | undefined> {
+  /** `newer` has the fields that a hub before 0.4 refuses. */
+  async #report<T>(target: string, body: object, newer: object = {}): Promise<T | undefined> {
     try {
-      return await this.transport.run<T>("POST", target, { body, signal: this.#reporting.signal });
+      const call = { body: { ...body, ...newer }, signal: this.#reporting.signal };
+      return await this.transport.run<T>("POST", target, call);
     } catch (error) {
+      if (error instanceof HubError && error.errors.some(({ pointer }) => pointer.slice(1) in newer))
+        return this.#report(target, body);
       this.transport.logger.warn(`POST ${target} failed, so the message may arrive again: ${String(error)}`);
       return undefined;
     }

@@ -31,12 +31,17 @@ export interface components {
     /**
      * @description Several messages whose work is done.
      * @example {
+     *       "attempts": [
+     *         1
+     *       ],
      *       "ids": [
      *         "019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"
      *       ]
      *     }
      */
     AckBatchInput: {
+      /** @description The `attempt` of each, in the same order. */
+      attempts?: number[] | null;
       /** @description Their ids. */
       ids: string[];
     };
@@ -50,12 +55,18 @@ export interface components {
     /**
      * @description The result of the work on a message.
      * @example {
+     *       "attempt": 1,
      *       "reply": {
      *         "pages": 12
      *       }
      *     }
      */
     AckInput: {
+      /**
+       * Format: int32
+       * @description The `attempt` of the message as you received it. If a later attempt holds the message, its ordering key waits for that one.
+       */
+      attempt?: number | null;
       /** @description Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`. */
       reply?: unknown;
     };
@@ -220,6 +231,10 @@ export interface components {
        * @description Age of the oldest open message, in seconds; 0 if there is none.
        */
       oldest_age_s: number;
+      /** @description Open sagas that may still send it an action or a compensation. */
+      open_sagas?: number;
+      /** @description The schedules that send to it. */
+      schedules?: string[];
       /** @description The service. */
       service: string;
     };
@@ -277,6 +292,47 @@ export interface components {
        * @description Rises when participants or messages join; also sent as `ETag`.
        */
       version: number;
+    };
+    /** @description The blocked ordering keys of a service. */
+    BlockedKeyList: {
+      /** @description At most 100, the longest blocked first. */
+      items: components["schemas"]["BlockedKeyView"][];
+      /** @description Whether more keys are blocked. */
+      more: boolean;
+    };
+    /** @description An ordering key that makes no progress. */
+    BlockedKeyView: {
+      /** @description A command that lets the key go on, or shows why its head fails. */
+      action: string;
+      /**
+       * Format: int32
+       * @description The number of the head's last attempt, unless it is a dead letter.
+       */
+      attempt?: number | null;
+      /** @description `dead_letter`, `lease`, `retry`, or `late_ack`: the head is delivered, but a consumer may still work on it. */
+      cause: string;
+      /**
+       * Format: uuid
+       * @description The message that blocks it.
+       */
+      head: string;
+      /** @description The key. */
+      ordering_key: string;
+      /**
+       * Format: date-time
+       * @description Since when the key is blocked.
+       */
+      since: string;
+      /**
+       * Format: date-time
+       * @description When the lease ends, the retry is due, or the dead letter expires.
+       */
+      until?: string | null;
+      /**
+       * Format: int64
+       * @description How many messages wait behind the head. Counting stops at 10,000.
+       */
+      waiting: number;
     };
     /**
      * @description What the body of a pushed message holds.
@@ -1005,6 +1061,11 @@ export interface components {
        *     check, breaker or rate.
        */
       mode?: components["schemas"]["DeliveryMode"] | null;
+      /**
+       * @description `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that
+       *     is replayed, replaced or discarded. Applies to messages that are accepted from now on.
+       */
+      ordering?: components["schemas"]["KeyOrdering"] | null;
       /** @description Appended to the instance's URL; default `/messages`. */
       path?: string | null;
       /**
@@ -1049,6 +1110,8 @@ export interface components {
       max_concurrency: number;
       /** @description `push`, `pull`, or `topic` for a topic. */
       mode: components["schemas"]["ServiceMode"] | string;
+      /** @description What a dead letter does to its ordering key: `skip_dead_letters` or `strict`. */
+      ordering?: components["schemas"]["KeyOrdering"] | string;
       /** @description Appended to the instance's URL. */
       path: string;
       /**
@@ -1196,8 +1259,8 @@ export interface components {
       explanation: string;
       /**
        * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
-       *     `sagas_stuck`, `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
-       *     `service_resume`, `instance` or `circuit_breaker`.
+       *     `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, or what messages wait for:
+       *     `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1747,6 +1810,11 @@ export interface components {
      * @enum {string}
      */
     KeyForm: "bare" | "quoted";
+    /**
+     * @description What a dead letter does to its ordering key.
+     * @enum {string}
+     */
+    KeyOrdering: "skip_dead_letters" | "strict";
     /** @description The leaders of the groups; null if unknown. */
     Leaders: {
       /**
@@ -3059,7 +3127,7 @@ export interface components {
       label?: string | null;
       /** @description What it sends; at most 64 KiB. */
       message: components["schemas"]["ScheduleMessage"];
-      /** @description `skip` leaves a run out while the last message is open; default `allow`. */
+      /** @description `skip` leaves a run out while an earlier one is open; default `allow`. */
       overlap?: components["schemas"]["OverlapPolicy"] | null;
       /** @description The IANA time zone of `cron`; default `UTC`. */
       time_zone?: string | null;
@@ -3096,7 +3164,7 @@ export interface components {
       topic?: string | null;
       /**
        * Format: int64
-       * @description No delivery attempt starts later than this after the schedule has fired.
+       * @description No delivery attempt starts later than this after the run was due.
        */
       ttl_seconds?: number | null;
     };
@@ -3167,10 +3235,12 @@ export interface components {
       name: string;
       /** @description The times of the next five runs, in RFC 3339; empty while it is disabled. */
       next_runs: string[];
-      /** @description Whether a run is sent while the last message is open. */
+      /** @description Whether a run is sent while an earlier one is open. */
       overlap: components["schemas"]["OverlapPolicy"] | string;
       /** @description The time zone of `cron`. */
       time_zone?: string | null;
+      /** @description Where `cron` may not mean what it does in other programs. */
+      warnings?: string[];
     };
     /**
      * @description The next signing secret.

@@ -192,7 +192,9 @@ function refusal({ status, url, headers }: Response, body: Problem = {}): Failed
     problem.code === codes.keyInProgress ||
     // A proxy does not know what the node did.
     (status >= 500 && !(isFromHub && status === 503));
-  if (!mayHaveSucceeded && ![408, 429, 503].includes(status)) return { problem, mayHaveSucceeded };
+  // An atomic batch gets 422 for a full backlog, too.
+  const isTransient = [408, 429, 503].includes(status) || (status === 422 && Boolean(problem.retry_after_ms));
+  if (!mayHaveSucceeded && !isTransient) return { problem, mayHaveSucceeded };
   const retryAfterMs = problem.retry_after_ms ?? (Number(headers.get("retry-after")) * 1000 || 0);
   return { problem, mayHaveSucceeded, retryAfterMs };
 }

@@ -1,7 +1,5 @@
 //! The services: which of them are healthy, and everything about one.
 
-use std::collections::BTreeSet;
-
 use axum::http::StatusCode;
 use futures::try_join;
 use hub_types::command;
@@ -21,8 +19,6 @@ use crate::{bulk, stats};
 
 /// How many changes of its circuit breaker the page of a service lists.
 const MAX_BREAKER_CHANGES: usize = 10;
-/// How many ordering keys it lists.
-const MAX_KEYS: usize = 10;
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
@@ -65,14 +61,13 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     )?;
     let settings = service.as_ref().map(|response| pretty(&String::from_utf8_lossy(&response.text)));
     let service = service.map(|response| response.body).unwrap_or_default();
-    let [retrying, pending] = ["retrying", "pending"]
-        .map(|status| format!("/api/v1/messages?target_service={part}&status={status}"));
-    let (retrying, pending) = if backlog["depth"].as_u64() > Some(0) {
-        try_join!(request.get_optional(&retrying), request.get_optional(&pending))?
+    let retrying = format!("/api/v1/messages?target_service={part}&status=retrying");
+    let keys = format!("{api_path}/blocked-keys");
+    let (retrying, keys) = if backlog["depth"].as_u64() > Some(0) {
+        try_join!(request.get_optional(&retrying), request.get_optional(&keys))?
     } else {
         (Json::Null, Json::Null)
     };
-    let keys = waiting_keys(&retrying, &pending);
     // Behind an open breaker, none of the newest messages has been tried.
     let failed = last_failed_message(&request, [&recent, &retrying]).await?;
     let topic = if hidden || service["delivery"]["mode"] == "topic" {
@@ -102,7 +97,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             recent => Value::from_serialize(recent),
             settings,
             stats,
-            keys,
+            keys => Value::from_serialize(keys),
             lags,
             advice => failed.as_ref().and_then(advise),
             failed => failed.map(|message| message.id.to_string()),
@@ -121,18 +116,6 @@ async fn service(request: &PageRequest, path: &str) -> Result<(Option<ApiRespons
         Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok((None, false)),
         response => Ok((Some(response?), false)),
     }
-}
-
-/// One message for each ordering key that waits, among the newest open messages: the head that retries, or one behind a head.
-fn waiting_keys<'a>(retrying: &'a Json, pending: &'a Json) -> Vec<&'a Json> {
-    let heads = retrying["items"].as_array().into_iter().flatten();
-    let behind =
-        pending["items"].as_array().into_iter().flatten().filter(|message| message["retry_at"].is_null());
-    let mut keys = BTreeSet::new();
-    let firsts = heads
-        .chain(behind)
-        .filter(|message| message["ordering_key"].as_str().is_some_and(|key| keys.insert(key)));
-    firsts.take(MAX_KEYS).collect()
 }
 
 /// The last changes of a circuit breaker, newest first. While a service is down, the hub tries it again and again. Only the last

@@ -9,7 +9,7 @@ use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::message::{Draft, IdempotencyKey, NewMessage};
-use hub_core::port::{KeyUse, ReadError};
+use hub_core::port::{AcceptRefusal, KeyUse, ReadError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
@@ -105,11 +105,18 @@ pub(crate) struct LookupCache {
     refreshed: Option<Result<(), ReadError>>,
     /// Whether the caller may send in each transaction.
     transactions: BTreeMap<TransactionId, Result<(), Problem>>,
+    /// Whether the backlog of each strict subscriber is full.
+    subscribers: BTreeMap<ServiceName, Option<AcceptRefusal>>,
 }
 
 impl LookupCache {
     pub(crate) fn new(hub: &Hub) -> Self {
-        Self { state: hub.view.current(), refreshed: None, transactions: BTreeMap::new() }
+        Self {
+            state: hub.view.current(),
+            refreshed: None,
+            transactions: BTreeMap::new(),
+            subscribers: BTreeMap::new(),
+        }
     }
 
     /// Treats a service as not registered.
@@ -198,8 +205,12 @@ impl<'a> Admission<'a> {
                     if let Some(max_age) = target.max_age() {
                         message.too_old_at = message.due_at().plus(max_age);
                     }
-                    let is_accepted = target.accepts(&message.message_type);
-                    (!is_accepted).then(|| type_rejected(&target, &message.message_type))
+                    cache.state.apply_ordering(&mut message);
+                    if target.accepts(&message.message_type) {
+                        self.full_subscriber(&message, cache).await?
+                    } else {
+                        Some(type_rejected(&target, &message.message_type))
+                    }
                 }
                 None if self.allow_unregistered => None,
                 None if is_publication => Some(unknown_topic(&message.target)),
@@ -293,6 +304,26 @@ impl<'a> Admission<'a> {
             CommitScope::Transaction(id) => id.map(|id| scope_key_to_transaction(key, id)),
             CommitScope::Immediate | CommitScope::Hold => Some(key),
         }
+    }
+
+    /// The refusal of a publication for which a strict subscriber has no room. Once it is accepted, its copy needs none.
+    async fn full_subscriber(
+        &self,
+        message: &NewMessage,
+        cache: &mut LookupCache,
+    ) -> Result<Option<Problem>, Problem> {
+        for subscriber in cache.state.strict_subscribers(message) {
+            if !cache.subscribers.contains_key(subscriber) {
+                let refusal =
+                    self.hub.consumer_queue.backlog_refusal(subscriber, message.bytes(), self.deadline);
+                let refusal = self.hub.store_call(self.deadline, refusal).await.map_err(read_problem)?;
+                cache.subscribers.insert(subscriber.clone(), refusal);
+            }
+            if let Some(Some(refusal)) = cache.subscribers.get(subscriber) {
+                return Ok(Some(refusal.clone().into()));
+            }
+        }
+        Ok(None)
     }
 
     /// Fails unless the caller may send in this transaction.

@@ -57,7 +57,9 @@ impl<'a> DryRun<'a> {
             KeyUse::OtherBody => return Err(AcceptRefusal::KeyReused.into()),
             KeyUse::Unused => {}
         }
-        self.check_backlog(message).await?;
+        if !message.ignores_backlog_limits() {
+            self.check_backlog(message).await?;
+        }
         if let Some(id) = message.transaction() {
             self.check_transaction(id).await?;
         }

@@ -20,6 +20,7 @@ use crate::hub::Hub;
 use crate::json;
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
+use crate::v1::consumer::shorten_leases;
 use crate::v1::control::ChangeRequest;
 
 /// Maximum size of the request bodies here, in bytes.
@@ -180,8 +181,11 @@ pub(super) async fn resume(
     // A cluster that needs no resuming may have nodes of an earlier version, which cannot read the command.
     let resumed = state.restore_hold.is_some();
     let data_loss_acknowledged = !resumed && state.database.loss.is_some();
+    if resumed {
+        shorten_leases(&hub).await?;
+    }
     if resumed || data_loss_acknowledged {
-        let work = change.propose(&hub, Command::Resume, deadline);
+        let work = change.propose(&hub, Command::Resume, hub.deadline());
         change.audited(&hub, "cluster.resume", "cluster", work).await?;
     }
     Ok(Json(ResumeView {

@@ -1,5 +1,6 @@
 //! Acks: of one message, with its reply, and of many.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use axum::Json;
@@ -7,24 +8,73 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
+use hub_core::control::Formats;
 use hub_core::delivery::Ack;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, MAX_REPLY_BYTES, Status, Summary};
 use hub_core::port::{AckOutcome, Consistency};
-use hub_types::consumer::{AckBatchInput, AckInput, LeaseView};
+use hub_types::consumer::LeaseView;
 use serde::Serialize;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Caller, Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
-use crate::json;
+use crate::json::{self, Reader};
 use crate::problem::{self, Problem};
 use crate::v1::message::{conflict, no_message};
 
 /// Most ids in one call.
 const MAX_IDS: usize = 1_000;
+
+/// The result of the work on a message.
+// The client's types of these names are released, so they cannot get new fields.
+#[derive(ToSchema)]
+#[schema(example = json!({"attempt": 1, "reply": {"pages": 12}}))]
+struct AckInput<'a> {
+    /// The `attempt` of the message as you received it. If a later attempt holds the message, its ordering key waits for that one.
+    #[schema(minimum = 1)]
+    attempt: Option<u32>,
+    /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
+    #[schema(value_type = Option<Value>)]
+    reply: Option<&'a RawValue>,
+}
+
+/// Several messages whose work is done.
+#[derive(ToSchema)]
+#[schema(example = json!({"ids": ["019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"], "attempts": [1]}))]
+struct AckBatchInput {
+    /// Their ids.
+    #[schema(value_type = Vec<String>, max_items = 1000)]
+    ids: Vec<MessageId>,
+    /// The `attempt` of each, in the same order.
+    #[schema(value_type = Option<Vec<u32>>, max_items = 1000)]
+    attempts: Option<Vec<NonZeroU32>>,
+}
+
+impl AckBatchInput {
+    fn read(reader: &mut Reader<'_, '_, '_>) -> Self {
+        let ids = reader.array("ids", MAX_IDS, |item, path, errors| {
+            let id: Option<MessageId> = serde_json::from_str(item.get()).ok();
+            if id.is_none() {
+                FieldError::invalid(path.pointer(), "must be the id of a message").add_to(errors);
+            }
+            id
+        });
+        if ids.is_none() && reader.has_no_errors() {
+            reader.invalid("ids", "is required");
+        }
+        let ids = ids.unwrap_or_default();
+
+        let attempts: Option<Vec<NonZeroU32>> = reader.typed("attempts", "an array of numbers from 1");
+        if attempts.as_ref().is_some_and(|attempts| attempts.len() != ids.len()) && reader.has_no_errors() {
+            reader.invalid("attempts", "must have one number for each id");
+        }
+        Self { ids, attempts }
+    }
+}
 
 /// Acknowledge a message
 ///
@@ -50,12 +100,15 @@ pub(super) async fn ack(
     admit_call(&hub, &caller, params).await?;
     let message = message_id(&id)?;
     let body = read_optional_body(&hub, &headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
-    let reply = json::read_valid(&body.bytes, |reader| reader.raw("reply"))?;
+    let AckInput { attempt, reply } = json::read_valid(&body.bytes, |reader| AckInput {
+        attempt: reader.number("attempt", 1, u32::MAX.into()).map(|attempt| attempt as u32),
+        reply: reader.raw("reply"),
+    })?;
     if reply.is_some_and(|reply| reply.get().len() > MAX_REPLY_BYTES) {
         let detail = format!("must be at most {MAX_REPLY_BYTES} bytes");
         return Err(Problem::fields(vec![FieldError::too_large("/reply", detail)]));
     }
-    let ack = Ack { message, reply: reply.map(|reply| reply.get().into()) };
+    let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()) };
     ack_all(&hub, &caller, vec![ack]).await?.pop().unwrap_or_else(|| Err(Problem::internal())).map(Json)
 }
 
@@ -96,19 +149,11 @@ pub(super) async fn ack_batch(
 ) -> Result<Response, Problem> {
     admit_call(&hub, &caller, params).await?;
     let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
-    let acks = json::read_valid(&body.bytes, |reader| {
-        let acks = reader.array("ids", MAX_IDS, |item, path, errors| {
-            let message: Option<MessageId> = serde_json::from_str(item.get()).ok();
-            if message.is_none() {
-                FieldError::invalid(path.pointer(), "must be the id of a message").add_to(errors);
-            }
-            message.map(|message| Ack { message, reply: None })
-        });
-        if acks.is_none() && reader.has_no_errors() {
-            reader.invalid("ids", "is required");
-        }
-        acks.unwrap_or_default()
-    })?;
+    let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, AckBatchInput::read)?;
+    let mut attempts = attempts.into_iter().flatten().map(NonZeroU32::get);
+    let acks =
+        ids.into_iter().map(|message| Ack { message, attempt: attempts.next(), reply: None }).collect();
+
     let outcomes = ack_all(&hub, &caller, acks).await?;
     let results = outcomes.iter().map(|outcome| match outcome {
         Ok(view) => AckBatchItem::Delivered(view.clone()),
@@ -121,8 +166,12 @@ pub(super) async fn ack_batch(
 async fn ack_all(
     hub: &Hub,
     caller: &Caller,
-    acks: Vec<Ack>,
+    mut acks: Vec<Ack>,
 ) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
+    if hub.view.current().formats < Formats::V0_4 {
+        acks.iter_mut().for_each(|ack| ack.attempt = None);
+    }
+
     let deadline = hub.deadline();
     let ids: Vec<MessageId> = acks.iter().map(|ack| ack.message).collect();
     // The target of a message never changes, so this node must catch up only if it lacks one.

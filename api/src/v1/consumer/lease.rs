@@ -7,7 +7,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
-use hub_core::delivery::{ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome};
+use hub_core::delivery::{Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
@@ -49,7 +49,14 @@ pub(super) async fn nack(
     let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
     let (attempt, nack) = json::read_valid(&body.bytes, |reader| (read_attempt(reader), read_nack(reader)))?;
     let deadline = hub.deadline();
-    let (lease, summary) = find_lease(&hub, &caller, id, attempt, deadline).await?;
+    let summary = read_own(&hub, &caller, id, deadline).await?;
+    if summary.has_ordering_key && summary.status == Status::Delivered && summary.attempt == attempt {
+        // After a late ack, the key has waited for this holder to stop.
+        let ack = Ack { message: id, attempt: None, reply: None };
+        hub.store_call(deadline, hub.consumer_queue.ack(vec![ack], deadline)).await?;
+    }
+
+    let lease = find_lease(id, &summary, attempt)?;
     let (status, retry_at) =
         match hub.store_call(deadline, hub.consumers.nack(lease, &summary, nack, deadline)).await? {
             Some(SettleOutcome::RetryAt { at, .. }) => (Status::Retrying, Some(at)),
@@ -87,7 +94,7 @@ pub(super) async fn extend(
         (read_attempt(reader), reader.required_number("seconds", 1, MAX_LEASE.as_secs()).unwrap_or_default())
     })?;
     let deadline = hub.deadline();
-    let (lease, _) = find_lease(&hub, &caller, id, attempt, deadline).await?;
+    let lease = find_lease(id, &read_own(&hub, &caller, id, deadline).await?, attempt)?;
     let until = hub.clock.now().plus(Duration::from_secs(seconds));
     let settled = hub.consumer_queue.settle_leases(vec![lease.extend(until)], deadline);
     if hub.store_call(deadline, settled).await? != [true] {
@@ -116,18 +123,14 @@ fn read_nack(reader: &mut Reader<'_, '_, '_>) -> Nack {
     Nack { delay, reject, reason: reason.map(Arc::from) }
 }
 
-/// The caller's lease for this attempt, and the state of its message.
-async fn find_lease(
-    hub: &Hub,
-    caller: &Caller,
-    id: MessageId,
-    attempt: u32,
-    deadline: Instant,
-) -> Result<(ConsumerLease, Summary), Problem> {
+async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {
     let found = read_summaries(hub, &[id], Consistency::Linearizable, deadline).await?.pop().flatten();
-    let summary = require_own(hub, caller, found)?;
-    match ConsumerLease::find(id, &summary, attempt) {
-        Ok(lease) => Ok((lease, summary)),
+    require_own(hub, caller, found)
+}
+
+fn find_lease(id: MessageId, summary: &Summary, attempt: u32) -> Result<ConsumerLease, Problem> {
+    match ConsumerLease::find(id, summary, attempt) {
+        Ok(lease) => Ok(lease),
         Err(LeaseRefusal::HeldByNode) => {
             let detail = format!("a node still holds attempt {attempt}: its deferral is not stored yet");
             Err(Problem::new(code::DEFERRAL_PENDING, detail)

@@ -3,6 +3,7 @@
 mod ack;
 mod lease;
 mod receive;
+mod restored;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,6 +16,7 @@ use hub_core::port::Consistency;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(super) use self::restored::shorten_leases;
 use super::message::no_message;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;

@@ -293,8 +293,16 @@ fn rejected_batch<T>(hub: &Hub, outcomes: &[Result<T, Problem>]) -> Problem {
         })
         .collect();
     let results: Vec<_> = bodies.iter().map(|problem| problem.body(None, None)).collect();
-    let problem =
-        Problem::new(code::BATCH_REFUSED, "nothing was stored; `results` has the problem of each message");
+
+    let causes: Vec<_> = bodies.iter().filter(|problem| problem.code() != code::BATCH_REFUSED).collect();
+    let problem = match causes.first() {
+        Some(first) if causes.iter().all(|problem| problem.code() == code::BACKLOG_FULL) => {
+            (*first).clone().with_code(code::BATCH_REFUSED)
+        }
+        _ => {
+            Problem::new(code::BATCH_REFUSED, "nothing was stored; `results` has the problem of each message")
+        }
+    };
     match serde_json::to_string(&results).and_then(RawValue::from_string) {
         Ok(results) => problem.results(results),
         Err(_) => problem,

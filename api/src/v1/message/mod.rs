@@ -3,6 +3,7 @@
 mod batch;
 mod batch_body;
 mod filter;
+mod original;
 mod read;
 mod send;
 mod two_phase;

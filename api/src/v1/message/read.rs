@@ -10,10 +10,11 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control;
 use hub_core::error::code;
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{HoldKind, Record, Status};
 use hub_core::port::{CancelOutcome, Consistency, is_cacheable};
 use hub_core::time::Timestamp;
+use hub_types::command;
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
@@ -323,11 +324,31 @@ pub(super) async fn cancel(
             CancelOutcome::Cancelled { may_have_arrived } => {
                 Ok(Json(CancelledView { id, status: Status::Cancelled, may_have_arrived }))
             }
+            CancelOutcome::Conflict(Status::Delivering) => Err(delivering_conflict(&hub, id, deadline).await),
             CancelOutcome::Conflict(status) => Err(conflict(id, status, "cancelled")),
             CancelOutcome::NotFound => Err(no_message()),
         }
     };
     audited_unless_sender(&hub, &change, "message.cancel", (id, is_own), work).await
+}
+
+/// The problem of a cancellation during an attempt. A consumer's lease may last for hours, so it says how to end that.
+async fn delivering_conflict(hub: &Hub, id: MessageId, deadline: Instant) -> Problem {
+    let found = hub
+        .store_call(deadline, hub.consumer_queue.statuses(&[id], Consistency::Linearizable, deadline))
+        .await;
+    match found.as_deref() {
+        Ok([Some(summary)]) if summary.claim.is_some_and(|claim| claim.owner == NodeId::CONSUMER) => {
+            let nack = command::messages_nack(id, summary.attempt);
+            let detail = format!(
+                "the message is delivering and cannot be cancelled: if its consumer is gone, first end the lease with `{nack} --delay 1m`"
+            );
+            Problem::new(code::MESSAGE_CONFLICT, detail)
+                .message_id(id)
+                .message_status(summary.status.as_str())
+        }
+        _ => conflict(id, Status::Delivering, "cancelled"),
+    }
 }
 
 /// The problem for a message whose state does not allow the action.

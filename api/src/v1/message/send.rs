@@ -17,6 +17,7 @@ use hub_core::port::{AcceptMode, Consistency, StoreError};
 use hub_types::message::MessageOutcomeView;
 use serde::Serialize;
 
+use super::original::Original;
 use super::read::wait_for_end;
 use super::view::outcome_view;
 use crate::extract::{Caller, HalfClose, Params, Trace, idempotency_key, read_body};
@@ -54,6 +55,8 @@ const BODY_SLACK: usize = 64 << 10;
         ("allow_unregistered" = Option<bool>, Query, description = "Accept a message for an unregistered target; it waits until the target registers."),
         ("hold" = Option<bool>, Query, description = "Hold the message until its sender decides: `POST /messages/{id}/confirm` or `/discard`. `check` says where to ask the sender if it does not."),
         ("wait" = Option<u32>, Query, description = "Seconds to wait for the reply. Implies `keep_reply`; not for held messages and topics.", minimum = 0, maximum = 60),
+        ("replaces" = Option<String>, Query, description = "A dead letter that this message corrects. It is discarded in the same write, and if it blocks its ordering key, this message takes its place. Implies `resends`.", format = "uuid"),
+        ("resends" = Option<String>, Query, description = "The original of this message, with the same sender, target and ordering key. This message gets its `schedule`.", format = "uuid"),
         ("dry_run" = Option<bool>, Query, description = "Check the message, but store nothing. It counts under the rate limits."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
@@ -97,6 +100,7 @@ pub(super) async fn send(
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS);
     let is_dry_run = params.flag("dry_run");
+    let original = Original::from_params(&mut params);
     params.finish()?;
     let key = idempotency_key(&headers)?;
     let options = hub.options.get();
@@ -122,7 +126,13 @@ pub(super) async fn send(
         AdmissionResult::Rejected(problem) => Err(problem),
         AdmissionResult::PossibleRepeat(candidate) => admission.require_repeat(candidate).await,
     };
-    let message = admitted.inspect_err(|_| hub.metrics.refused.inc())?;
+    let mut message = admitted.inspect_err(|_| hub.metrics.refused.inc())?;
+    if let Some(original) = original {
+        original
+            .apply(&hub, &caller, &mut message, deadline)
+            .await
+            .inspect_err(|_| hub.metrics.refused.inc())?;
+    }
 
     // Apply the limits: first the load of this node, then the rates of the caller and the target.
     hub.shed(ShedClass::of(message.priority))?;

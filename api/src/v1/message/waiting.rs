@@ -164,6 +164,14 @@ fn undecided(sender: &ServiceName, state: &State) -> String {
 
 /// A dead letter. If its target refused it for good, only other content helps, and the target's answer may say what is wrong.
 pub(super) fn dead_lettered(record: &Record, now: Timestamp) -> WaitingFor {
+    let mut wait = dead_letter_advice(record, now);
+    if record.is_dead_head() && record.message.expires_at.is_none_or(|end| end > now) {
+        wait.explanation.push_str(". It blocks its ordering key until it is replayed, replaced or discarded");
+    }
+    wait
+}
+
+fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
     let why =
         record.error_message.as_deref().or(record.dead_reason.as_deref()).unwrap_or("no reason is known");
     let id = record.message.id;

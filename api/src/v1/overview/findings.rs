@@ -8,8 +8,8 @@ use std::time::Duration;
 use hub_core::breaker::{Mode, Record};
 use hub_core::control::State;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message;
-use hub_core::port::{Backlog, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
+use hub_core::message::{self, BlockedKeyCount};
+use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{self, TransactionId};
@@ -40,8 +40,8 @@ pub enum Severity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
-    /// `sagas_stuck`, `dead_letters`, `retry`, `backlog`, `health_check`, or what messages wait for: `cluster_resume`, `registration`,
-    /// `service_resume`, `instance` or `circuit_breaker`.
+    /// `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, or what messages wait for:
+    /// `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -396,6 +396,39 @@ pub(super) fn retries_finding(backlog: &Backlog, last: &message::Record, state: 
     let finding = Finding::new("retry", Severity::Warning, explanation, &command);
     let finding = Finding { until: last.retry_at, ..finding };
     finding.service(name, backlog.depth, Some(last.message.created_at))
+}
+
+pub(super) fn blocked_keys_finding(blocked: &BlockedKeyCount, backlog: &Backlog, now: Timestamp) -> Finding {
+    let BlockedKeyCount { target, keys, dead_letters, longest } = blocked;
+    let subject = match keys {
+        1 => format!("an ordering key of {target} is blocked"),
+        _ => format!("{keys} ordering keys of {target} are blocked"),
+    };
+    let (severity, explanation) = match dead_letters {
+        0 => (Severity::Warning, format!("{subject} by a long lease or by retries")),
+        _ if dead_letters == keys => (Severity::Critical, format!("{subject} by a dead letter")),
+        _ => (Severity::Critical, format!("{subject}, {dead_letters} of them by a dead letter")),
+    };
+
+    let finding =
+        Finding::new("blocked_keys", severity, explanation, &command::services_blocked_keys(target));
+    finding.service(target, backlog.depth, Some(now.minus(*longest)))
+}
+
+/// A backlog without room for a message of its average size. `wait` is that of its first deliverable message.
+pub(super) fn backlog_full_finding(
+    name: &ServiceName,
+    backlog: &Backlog,
+    wait: Option<Duration>,
+    limits: &BacklogLimits,
+) -> Option<Finding> {
+    let average_bytes = backlog.bytes.checked_div(backlog.depth)?;
+    let bound = limits.exceeded_bound(backlog.depth, backlog.bytes, average_bytes, wait)?;
+
+    let explanation = format!("the backlog of {name} is full, so messages for it are refused: {bound}");
+    let finding =
+        Finding::new("backlog_full", Severity::Critical, explanation, &command::services_backlog(name));
+    Some(finding.service(name, backlog.depth, None))
 }
 
 /// `idle_at` is the current time, if no message waits.

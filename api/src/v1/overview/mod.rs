@@ -19,7 +19,10 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use self::findings::{Finding, Inputs, find, is_fully_redundant, retries_finding, sort};
+use self::findings::{
+    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, retries_finding,
+    sort,
+};
 use super::control::read;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
@@ -114,6 +117,12 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     });
     find_gone_culprits(&hub, &mut findings).await;
     findings.extend(retry_findings(&hub, &backlogs, &findings).await);
+    findings.extend(blocked_key_findings(&hub, &backlogs).await);
+    let limits = hub.options.get().backlog;
+    for (name, backlog) in &backlogs {
+        findings.extend(backlog_full_finding(name, backlog, waits.get(name).copied(), &limits));
+    }
+
     sort(&mut findings);
     let findings_total = findings.len();
     findings.truncate(MAX_FINDINGS);
@@ -174,6 +183,22 @@ fn add_store_failure(readiness: &mut Readiness, error: &StoreError) {
         let detail = error.to_string();
         readiness.checks.push(Check { name: STORE, status: CheckStatus::Failing, detail });
     }
+}
+
+async fn blocked_key_findings(hub: &Hub, backlogs: &BTreeMap<ServiceName, Backlog>) -> Vec<Finding> {
+    if backlogs.values().all(|backlog| backlog.depth == 0) {
+        return Vec::new();
+    }
+
+    let counts = hub.store_call(hub.deadline(), hub.consumer_queue.blocked_key_counts()).await;
+    let counts =
+        counts.inspect_err(|error| tracing::warn!(%error, "the overview lacks the blocked ordering keys"));
+    let now = hub.clock.now();
+    counts
+        .iter()
+        .flatten()
+        .filter_map(|count| Some(blocked_keys_finding(count, backlogs.get(&count.target)?, now)))
+        .collect()
 }
 
 /// Messages that failed and wait for another attempt, where nothing else was found to hold them up.

@@ -14,7 +14,7 @@ use hub_core::control::{Command, Formats, Registration, Reply, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::Consistency;
-use hub_core::registry::{CheckKind, MAX_INSTANCES, MAX_SERVICES, Service};
+use hub_core::registry::{CheckKind, DeliveryMode, KeyOrdering, MAX_INSTANCES, MAX_SERVICES, Service};
 
 use super::command::ServiceRequest;
 use super::headers;
@@ -23,27 +23,26 @@ use super::input::RegistrationInput;
 use super::parse::{self, ParsedRegistration};
 use super::secret::generate_secret;
 use super::view::{RegisteredView, ServiceView};
-use crate::extract::{IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name};
+use crate::extract::{
+    Caller, IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name,
+};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
-use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::PREFIX;
 use crate::v1::control::{
     ChangeRequest, ChangeResult, change_response, set_etag, set_revision_headers, submit,
 };
+use crate::v1::{PREFIX, name_use};
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
 const MAX_BODY: usize = 1 << 20;
 
-/// How often a drain checks whether the backlog is empty.
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
 /// Register or update a service
 ///
 /// Registering again is idempotent, and changes what differs; instances that are not named stay. A registration without any
-/// settings leaves those of the service as they are; one with settings replaces them all. `If-Match` with a revision guards
-/// an update. `secret` is shown only in the answer that made it.
+/// settings leaves those of the service as they are; one with settings replaces them all. But `delivery.ordering` stays unless it
+/// is named, and so does the mode `pull` unless instances are given. `If-Match` with a revision guards an update.
+/// `secret` is shown only in the answer that made it.
 #[utoipa::path(
     post,
     path = "/api/v1/services/register",
@@ -82,10 +81,13 @@ pub(super) async fn register(
     let mut parsed = parse::registration(&body.bytes, generate_secret(&hub), breakers, &hub.urls)?;
     change.caller.require_owner(&parsed.registration.name)?;
     merge_with_registered(&hub, &mut parsed, expected == Some(IfMatch::Any)).await?;
+    keep_mode_and_ordering(&hub, &mut parsed).await?;
+    authorize_strict(&hub, &change.caller, &parsed.registration).await?;
     if let Some((formats, field)) = parsed.registration.required_formats() {
         hub.require_formats(formats, field, hub.deadline()).await?;
     }
     add_preconditions(&hub, &mut parsed.registration, expected.as_ref(), only_new).await?;
+    name_use::check_new_service(&hub, &parsed.registration.name).await?;
     if is_dry_run {
         return preview(&hub, &change, &parsed.registration).await;
     }
@@ -240,6 +242,37 @@ async fn merge_with_registered(
     if errors.is_empty() { Ok(()) } else { Err(Problem::fields(errors)) }
 }
 
+/// Keeps the mode `pull` and the ordering of a service, unless the registration names them.
+async fn keep_mode_and_ordering(hub: &Hub, parsed: &mut ParsedRegistration) -> Result<(), Problem> {
+    let ParsedRegistration { registration, instances_only: false, explicit, .. } = parsed else {
+        return Ok(());
+    };
+    let keeps_mode = !explicit.mode && registration.instances.is_empty();
+
+    let state = hub.read_control(keeps_mode, hub.deadline()).await?;
+    let Some(old) = state.services.get(&registration.name) else { return Ok(()) };
+    if keeps_mode && old.delivery.mode == DeliveryMode::Pull {
+        registration.delivery.mode = DeliveryMode::Pull;
+    }
+    if !explicit.ordering {
+        registration.delivery.ordering = old.delivery.ordering;
+    }
+    Ok(())
+}
+
+/// Checks the right to make a subscriber strict.
+async fn authorize_strict(hub: &Hub, caller: &Caller, registration: &Registration) -> Result<(), Problem> {
+    if registration.delivery.ordering != KeyOrdering::Strict {
+        return Ok(());
+    }
+
+    let name = &registration.name;
+    let state = hub.read_control(true, hub.deadline()).await?;
+    let was_strict = state.services.get(name).is_some_and(|old| old.is_strict());
+    let is_subscribed = state.subscriptions.values().any(|subscribers| subscribers.contains_key(name));
+    if is_subscribed && !was_strict { caller.require_strict_subscriber(name) } else { Ok(()) }
+}
+
 /// Makes the registration change only instances.
 fn keep_settings(registration: &mut Registration, old: &Service) {
     *registration = Registration {
@@ -270,8 +303,8 @@ pub(super) fn set_change_headers(hub: &Hub, response: &mut Response, service: &S
 /// Remove a service
 ///
 /// Its messages wait until it registers again, or become dead letters. With `drain=true`, the hub first waits for its backlog
-/// to empty, for at most a minute. A service in transactions that have not ended is not removed, unless `force=true`. Its
-/// branches are then stuck until it registers again or they are resolved by hand.
+/// to empty, for at most a minute. A service that open transactions or sagas need is not removed, unless `force=true`. They
+/// then wait until it registers again or they are resolved by hand.
 ///
 /// If a service removes itself, an operator's pause, maintenance and breaker settings apply again when it registers. A removal
 /// with the scope `cluster:admin` ends them.
@@ -283,7 +316,7 @@ pub(super) fn set_change_headers(hub: &Hub, response: &mut Response, service: &S
     params(
         ("name" = String, Path, description = "The service's name."),
         ("drain" = Option<bool>, Query, description = "Wait for the backlog first."),
-        ("force" = Option<bool>, Query, description = "Remove it even if it takes part in transactions that have not ended."),
+        ("force" = Option<bool>, Query, description = "Remove it even if open transactions or sagas need it."),
         ("If-Match" = Option<String>, Header, description = "Only if the service is at this revision."),
         ReasonHeader,
         IdempotencyKeyHeader,
@@ -330,22 +363,13 @@ async fn wait_until_drained(hub: &Hub, service: &ServiceName, deadline: Instant)
     if !hub.read_control(true, deadline).await?.services.contains_key(service) {
         return Ok(());
     }
-    // On a node that lags, the counters leave out the newest messages. Reading any message makes the node catch up first.
-    let any = hub.ids.message_id(hub.clock.now());
-    let caught_up = hub.store.get(any, Consistency::Linearizable, deadline);
-    hub.store_call(deadline, caught_up).await.map_err(read_problem)?;
-    loop {
-        let backlog = hub.store_call(deadline, hub.store.backlog(service)).await.map_err(read_problem)?;
-        if backlog.depth == 0 {
-            return Ok(());
-        }
-        if hub.clock.instant() + DRAIN_POLL_INTERVAL >= deadline {
-            let detail =
-                format!("{} messages are still open for {service}; it stays registered", backlog.depth);
-            return Err(Problem::new(code::BACKLOG_LEFT, detail).retry_after(Duration::from_secs(5)));
-        }
-        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+
+    let depth = name_use::drain(hub, service, deadline).await?;
+    if depth == 0 {
+        return Ok(());
     }
+    let detail = format!("{depth} messages are still open for {service}; it stays registered");
+    Err(Problem::new(code::BACKLOG_LEFT, detail).retry_after(Duration::from_secs(5)))
 }
 
 /// Remove an instance

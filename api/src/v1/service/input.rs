@@ -120,6 +120,10 @@ pub struct DeliveryInput {
     /// headers, as CloudEvents has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
+    /// `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that
+    /// is replayed, replaced or discarded. Applies to messages that are accepted from now on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ordering: Option<String>,
 }
 
 /// How failed deliveries are retried. The delay is `uniform(0, min(cap, base·2^n))`.

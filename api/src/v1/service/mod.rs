@@ -1,5 +1,6 @@
 //! Services: registering, reading, operating.
 
+mod blocked_keys;
 mod change;
 mod command;
 mod headers;
@@ -50,6 +51,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(change::deregister))
         .routes(routes!(list::health))
         .routes(routes!(list::backlog))
+        .routes(routes!(blocked_keys::list))
         .routes(routes!(operate::pause))
         .routes(routes!(operate::resume))
         .routes(routes!(secret::rotate_secret))

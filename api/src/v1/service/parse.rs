@@ -9,8 +9,8 @@ use hub_core::delivery::RetryPolicy;
 use hub_core::error::{FieldError, code};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::{
-    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, KeyFormat, MAX_INSTANCES, TargetUrl,
-    check_registration,
+    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, HealthCheck, KeyFormat, KeyOrdering,
+    MAX_INSTANCES, TargetUrl, check_registration,
 };
 use serde_json::value::RawValue;
 
@@ -28,11 +28,19 @@ const DEFAULT_WEIGHT: u16 = 100;
 /// Maximum number of items in any list; the registry's own limits are lower.
 const MAX_ITEMS: usize = 1_000;
 
+/// Whether a registration names the settings that a service otherwise keeps. Their defaults would strand or skip its messages.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ExplicitFields {
+    pub(super) mode: bool,
+    pub(super) ordering: bool,
+}
+
 /// A registration that was read.
 pub(super) struct ParsedRegistration {
     pub(super) registration: Registration,
     /// Whether it has only the service's name, instances, label and secret, but no settings.
     pub(super) instances_only: bool,
+    pub(super) explicit: ExplicitFields,
     /// Whether its only instance is given in the short form.
     is_short_form: bool,
 }
@@ -79,7 +87,7 @@ fn read(
     let label = reader.text("label").map(arc);
     let own_secret = read_signing_secret(reader);
     let instances_only = reader.is_exhausted();
-    let delivery = reader.object("delivery", delivery).unwrap_or_default();
+    let (delivery, explicit) = reader.object("delivery", delivery).unwrap_or_default();
     let retry = reader.object("retry", retry).unwrap_or_default();
     let health_check = reader.object("health_check", health_check).unwrap_or_default();
     let version = reader.text("version").map(arc);
@@ -114,7 +122,7 @@ fn read(
         fresh_secret: own_secret.unwrap_or(secret),
         if_revision: None,
     };
-    Some(ParsedRegistration { registration, instances_only, is_short_form: is_short })
+    Some(ParsedRegistration { registration, instances_only, explicit, is_short_form: is_short })
 }
 
 fn name(reader: &mut Reader<'_, '_, '_>) -> Option<ServiceName> {
@@ -162,10 +170,11 @@ fn instance_id(url: &str) -> Result<InstanceId, String> {
     parsed.instance_id().map_err(|error| error.to_string())
 }
 
-fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
+fn delivery(mut reader: Reader<'_, '_, '_>) -> (DeliverySettings, ExplicitFields) {
     let defaults = DeliverySettings::default();
     let mut mode = DeliveryMode::Push;
-    match reader.text("mode").as_deref() {
+    let named_mode = reader.text("mode");
+    match named_mode.as_deref() {
         None | Some("push") => {}
         Some("pull") => mode = DeliveryMode::Pull,
         Some("topic") => {
@@ -191,7 +200,18 @@ fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
             BodyFormat::Envelope
         }
     };
+    let ordering = match reader.text("ordering").as_deref() {
+        None => None,
+        Some("skip_dead_letters") => Some(KeyOrdering::SkipDeadLetters),
+        Some("strict") => Some(KeyOrdering::Strict),
+        Some(_) => {
+            reader.invalid("ordering", "must be \"skip_dead_letters\" or \"strict\"");
+            None
+        }
+    };
+
     let settings = DeliverySettings {
+        ordering: ordering.unwrap_or_default(),
         mode,
         body,
         path: reader.text("path").map_or(defaults.path, arc),
@@ -209,7 +229,7 @@ fn delivery(mut reader: Reader<'_, '_, '_>) -> DeliverySettings {
         idempotency_key,
     };
     reader.finish();
-    settings
+    (settings, ExplicitFields { mode: named_mode.is_some(), ordering: ordering.is_some() })
 }
 
 fn headers(reader: &mut Reader<'_, '_, '_>) -> Option<Vec<(Arc<str>, Arc<str>)>> {

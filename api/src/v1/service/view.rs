@@ -133,6 +133,9 @@ pub struct DeliveryView {
     /// What the body of a pushed message holds: `envelope` or `content`.
     #[schema(value_type = String, required = false)]
     pub body: &'static str,
+    /// What a dead letter does to its ordering key: `skip_dead_letters` or `strict`.
+    #[schema(value_type = String, required = false)]
+    pub ordering: &'static str,
 }
 
 /// How failed deliveries are retried.
@@ -215,6 +218,7 @@ impl ServiceView {
                 rate_per_second: delivery.rate_per_second,
                 idempotency_key: delivery.idempotency_key.as_str(),
                 body: delivery.body.as_str(),
+                ordering: delivery.ordering.as_str(),
             },
             retry: RetryView {
                 base_ms: retry.base_ms,
@@ -355,12 +359,18 @@ pub struct BacklogView {
     pub delivered_total: u64,
     /// Current number of dead letters.
     pub dead_letters: u64,
+    /// Open sagas that may still send it an action or a compensation.
+    #[schema(required = false)]
+    pub open_sagas: usize,
+    /// The schedules that send to it.
+    #[schema(required = false)]
+    pub schedules: Vec<String>,
 }
 
 impl BacklogView {
     /// The backlog of `service` at `now`.
     #[must_use]
-    pub fn new(service: &ServiceName, backlog: &Backlog, now: Timestamp) -> Self {
+    pub fn new(service: &ServiceName, backlog: &Backlog, state: &control::State, now: Timestamp) -> Self {
         let age = backlog.oldest.map_or(Duration::ZERO, |oldest| now.since(oldest));
         Self {
             service: service.to_string(),
@@ -372,6 +382,8 @@ impl BacklogView {
             accepted_total: backlog.accepted_total,
             delivered_total: backlog.delivered_total,
             dead_letters: backlog.dead_letters,
+            open_sagas: state.sagas.needing(service).count(),
+            schedules: state.schedules_to(service).map(|schedule| schedule.name.to_string()).collect(),
         }
     }
 }

@@ -30,7 +30,8 @@ const MAX_ITEMS: usize = 100;
 /// Subscribe a service to a topic
 ///
 /// The service gets a copy of each later publication that passes the filters. Subscribing again replaces the filters. The
-/// subscription stays when the service registers again, and ends when it is removed.
+/// subscription stays when the service registers again, and ends when it is removed. A strict service needs the scope
+/// `topics:manage`, too.
 #[utoipa::path(
     put,
     path = "/api/v1/topics/{name}/subscriptions/{service}",
@@ -61,6 +62,8 @@ pub(super) async fn subscribe(
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let subscription = Arc::new(parse(&body.bytes)?);
+    authorize_strict(&hub, &change, &topic, &service, &subscription).await?;
+
     let mut view = subscription_view(&service, &subscription);
     let kept_label =
         || hub.view.current().subscriptions.get(&topic)?.get(&service)?.label.as_deref().map(str::to_owned);
@@ -109,6 +112,24 @@ fn authorized_subscriber(change: &ChangeRequest, name: &str) -> Result<ServiceNa
     let service = service_name(name)?;
     change.caller.require_subscriber(&service)?;
     Ok(service)
+}
+
+/// Checks the right to subscribe a strict service. It may repeat its subscription, as it does at each start.
+async fn authorize_strict(
+    hub: &Hub,
+    change: &ChangeRequest,
+    topic: &ServiceName,
+    service: &ServiceName,
+    new: &Subscription,
+) -> Result<(), Problem> {
+    let Err(refusal) = change.caller.require_strict_subscriber(service) else { return Ok(()) };
+
+    let state = hub.read_control(true, hub.deadline()).await?;
+    let is_strict = state.services.get(service).is_some_and(|service| service.is_strict());
+    let old = state.subscriptions.get(topic).and_then(|subscribers| subscribers.get(service));
+    let is_repeat =
+        old.is_some_and(|old| old.message_types == new.message_types && old.metadata == new.metadata);
+    if is_strict && !is_repeat { Err(refusal) } else { Ok(()) }
 }
 
 fn parse(body: &[u8]) -> Result<Subscription, Problem> {

@@ -1,4 +1,6 @@
-//! All nodes die during a long job whose caller waits for the reply.
+//! All nodes die during a long job whose caller waits for the reply, and stay away for longer than its lease.
+
+use std::time::Duration;
 
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
@@ -6,6 +8,8 @@ use hub_chaos_tests::{scenario, wait};
 use serde_json::json;
 
 use super::api::{Api, message_path};
+
+const LEASE: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_lease_survives_all_nodes_and_the_repeat_of_its_caller_gets_the_reply() -> anyhow::Result<()> {
@@ -32,7 +36,7 @@ async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {
             Ok(api.receive("worker", 30).await?.pop())
         })
         .await?;
-        let extension = json!({ "attempt": job["attempt"], "seconds": 12 * 3600 });
+        let extension = json!({ "attempt": job["attempt"], "seconds": LEASE.as_secs() });
         api.post(&format!("{}/extend", message_path(&job)?), &extension).await?;
         cluster.kill_all().await?;
         anyhow::Ok(job)
@@ -42,10 +46,15 @@ async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {
     let job = job?;
     let path = message_path(&job)?;
 
-    cluster.restart_all().await?;
-    anyhow::ensure!(api.receive("worker", 30).await?.is_empty(), "the job was handed out again");
-    // Only the holder of the lease can extend it.
-    api.post(&format!("{path}/extend"), &json!({ "attempt": job["attempt"], "seconds": 60 })).await?;
+    tokio::time::sleep(LEASE).await;
+    let consumers = async {
+        let other = api.post("/services/worker/receive", &json!({})).await?;
+        anyhow::ensure!(other.body["messages"] == json!([]), "the job was handed out again");
+        // Only the holder of the lease can extend it.
+        api.post(&format!("{path}/extend"), &json!({ "attempt": job["attempt"], "seconds": 600 })).await
+    };
+    tokio::try_join!(cluster.restart_all(), consumers)?;
+
     let ack = async { api.post(&format!("{path}/ack"), &json!({ "reply": "done" })).await };
     let (repeat, _) = tokio::try_join!(api.post("/messages?wait=60", &request), ack)?;
     anyhow::ensure!(repeat.body["id"] == job["id"] && repeat.body["reply"]["body"] == "done", "{repeat:?}");

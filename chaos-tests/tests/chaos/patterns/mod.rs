@@ -9,5 +9,6 @@ mod limits;
 mod saga_banks;
 mod sagas;
 mod server;
+mod strict;
 mod subscribers;
 mod topic;

@@ -25,6 +25,8 @@ _POLL_SECONDS = 2
 _STOP_CHECK_SECONDS = 0.1
 # Time for the last acks and nacks after the shutdown timeout.
 _REPORT_SECONDS = 5
+# After an outage, the hub waits only ten seconds for an extension.
+_EXTEND_RETRY_SECONDS = 1
 _MAX_RECEIVE = 100
 # As many ids as one batch of acks takes.
 _MAX_CONCURRENCY = 1000
@@ -54,7 +56,7 @@ class Consumer:
         self._is_stopping = False
         # The task that reports each message's result, and the task of its handler.
         self._jobs: dict[asyncio.Task[None], asyncio.Task[str]] = {}
-        self._pending_acks: set[str] = set()
+        self._pending_acks: set[tuple[str, int]] = set()
         self._ack_lock = asyncio.Lock()
 
     async def run(self, stop: StopEvent | None, shutdown_timeout: float) -> None:
@@ -126,8 +128,10 @@ class Consumer:
     async def _keep_lease(self, message: Message) -> None:
         interval = self._lease_seconds / 3
         body = {"attempt": message.attempt, "seconds": self._lease_seconds}
+        delay = interval
         while True:
-            await asyncio.sleep(interval)
+            await asyncio.sleep(delay)
+            delay = interval
             try:
                 await self._transport.run(
                     Call("POST", path("messages", message.id, "extend"), body, timeout=2 * interval)
@@ -137,27 +141,38 @@ class Consumer:
                 logger.warning("cannot extend the lease of %s, which may arrive again: %s", message.id, error)
                 if error.code == MESSAGE_CONFLICT:
                     return
+                delay = min(interval, _EXTEND_RETRY_SECONDS)
 
     async def _ack(self, message: Message, reply: str) -> None:
         is_too_large = len(reply.encode()) > _MAX_REPLY_BYTES
         # A saga drops a long reply anyway, and would take a rejection to mean that the step is not done.
         if reply == NO_REPLY or (is_too_large and message.saga):
-            await self._ack_in_batch(message.id)
+            await self._ack_in_batch(message)
         elif is_too_large:
             await self._nack(message, Reject("the handler succeeded, but its reply is over 64 KiB"))
         else:
-            await self._transport.run(
-                Call("POST", path("messages", message.id, "ack"), {"reply": json.loads(reply)})
-            )
+            target = path("messages", message.id, "ack")
+            await self._post_ack(target, {"reply": json.loads(reply)}, {"attempt": message.attempt})
 
-    async def _ack_in_batch(self, message_id: str) -> None:
+    async def _post_ack(self, target: str, body: dict[str, Any], attempts: dict[str, Any]) -> Any:
+        try:
+            return await self._transport.run(Call("POST", target, body | attempts))
+        except HubError as error:
+            # A hub before 0.4 refuses the field.
+            if not any(field["pointer"].removeprefix("/") in attempts for field in error.errors):
+                raise
+        return await self._transport.run(Call("POST", target, body))
+
+    async def _ack_in_batch(self, message: Message) -> None:
         """Sends at once, or with all that finish while the previous batch is in flight."""
-        self._pending_acks.add(message_id)
+        ack = (message.id, message.attempt)
+        self._pending_acks.add(ack)
         async with self._ack_lock:
-            if message_id not in self._pending_acks:
+            if ack not in self._pending_acks:
                 return
-            ids, self._pending_acks = list(self._pending_acks), set()
-            response = await self._transport.run(Call("POST", "/messages/ack", {"ids": ids}))
+            ids, attempts = zip(*self._pending_acks, strict=True)
+            self._pending_acks.clear()
+            response = await self._post_ack("/messages/ack", {"ids": ids}, {"attempts": attempts})
         for acked, result in zip(ids, response["results"], strict=True):
             if "code" in result:
                 logger.warning("the hub refused the ack of %s: %s", acked, result["detail"])

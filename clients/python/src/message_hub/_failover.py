@@ -90,7 +90,9 @@ class Failover:
             or (status >= 500 and not (is_from_hub and status == 503))
         )
         self._may_have_succeeded |= is_unknown
-        if not is_unknown and status not in (408, 429, 503):
+        # An atomic batch gets 422 for a full backlog, too.
+        is_backlog_full = status == 422 and "retry_after_ms" in self._problem
+        if not is_unknown and not is_backlog_full and status not in (408, 429, 503):
             raise self._error()
         header = response.headers.get("Retry-After", "")
         milliseconds = self._problem.get("retry_after_ms", int(header) * 1000 if header.isdecimal() else 0)

@@ -6,12 +6,15 @@ from typing import Any, Literal, TypeAlias, TypedDict
 
 from typing_extensions import NotRequired
 
+Attempt: TypeAlias = int
+
 
 class AckBatchInput(TypedDict):
     """
     Several messages whose work is done.
     """
 
+    attempts: NotRequired[list[Attempt] | None]
     ids: list[str]
 
 
@@ -20,6 +23,7 @@ class AckInput(TypedDict):
     The result of the work on a message.
     """
 
+    attempt: NotRequired[int | None]
     reply: NotRequired[Any]
 
 
@@ -57,7 +61,24 @@ class BacklogView(TypedDict):
     in_flight: int
     oldest: NotRequired[str | None]
     oldest_age_s: float
+    open_sagas: NotRequired[int]
+    schedules: NotRequired[list[str]]
     service: str
+
+
+class BlockedKeyView(TypedDict):
+    """
+    An ordering key that makes no progress.
+    """
+
+    action: str
+    attempt: NotRequired[int | None]
+    cause: str
+    head: str
+    ordering_key: str
+    since: str
+    until: NotRequired[str | None]
+    waiting: int
 
 
 BodyFormat: TypeAlias = Literal['envelope', 'content']
@@ -375,6 +396,9 @@ JobStatus: TypeAlias = Literal['running', 'waiting', 'stopping', 'stopped', 'fin
 
 
 KeyForm: TypeAlias = Literal['bare', 'quoted']
+
+
+KeyOrdering: TypeAlias = Literal['skip_dead_letters', 'strict']
 
 
 class Leaders(TypedDict):
@@ -1186,6 +1210,15 @@ class BegunView(TypedDict):
     version: int
 
 
+class BlockedKeyList(TypedDict):
+    """
+    The blocked ordering keys of a service.
+    """
+
+    items: list[BlockedKeyView]
+    more: bool
+
+
 class BranchView(TypedDict):
     """
     A participant's branch.
@@ -1367,6 +1400,7 @@ class DeliveryInput(TypedDict):
     max_age_s: NotRequired[int | None]
     max_concurrency: NotRequired[int | None]
     mode: NotRequired[DeliveryMode | None]
+    ordering: NotRequired[KeyOrdering | None]
     path: NotRequired[str | None]
     rate_per_second: NotRequired[int | None]
     timeout_ms: NotRequired[int | None]
@@ -1383,6 +1417,7 @@ class DeliveryView(TypedDict):
     max_age_s: NotRequired[int | None]
     max_concurrency: int
     mode: ServiceMode | str
+    ordering: NotRequired[KeyOrdering | str]
     path: str
     rate_per_second: NotRequired[int | None]
     timeout_ms: int
@@ -1841,6 +1876,7 @@ class ScheduleView(TypedDict):
     next_runs: list[str]
     overlap: OverlapPolicy | str
     time_zone: NotRequired[str | None]
+    warnings: NotRequired[list[str]]
 
 
 class ServiceStats(TypedDict):

@@ -1,0 +1,86 @@
+//! Ties a message that is sent again to its original: `?resends` and `?replaces`.
+
+use std::time::Instant;
+
+use hub_core::control::Formats;
+use hub_core::error::{FieldError, code};
+use hub_core::id::MessageId;
+use hub_core::message::{Message, NewMessage};
+use hub_core::port::Consistency;
+
+use super::no_message;
+use crate::extract::{Caller, Params};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+
+/// The message that a request sends again.
+#[derive(Clone, Copy)]
+pub(super) enum Original {
+    /// It stays as it is.
+    Resent(MessageId),
+    /// It is a dead letter, which the store discards in the same write.
+    Replaced(MessageId),
+}
+
+impl Original {
+    pub(super) fn from_params(params: &mut Params) -> Option<Self> {
+        const ID: &str = "the id of a message";
+        let resent = params.parsed("resends", ID).map(Self::Resent);
+        let replaced = params.parsed("replaces", ID).map(Self::Replaced);
+
+        if resent.is_some() && replaced.is_some() {
+            params.invalid("resends cannot be combined with replaces");
+        }
+        resent.or(replaced)
+    }
+
+    /// Completes the new message. The store checks the status of the original, because it must recognise a repeat first.
+    pub(super) async fn apply(
+        self,
+        hub: &Hub,
+        caller: &Caller,
+        message: &mut NewMessage,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        let (Self::Resent(id) | Self::Replaced(id)) = self;
+        let found = hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline)).await;
+        let found = found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message));
+        let original = found.ok_or_else(|| no_message().message_id(id))?.message;
+
+        check_successor(&original, message)?;
+        message.inherit_from(&original);
+
+        if let Self::Replaced(id) = self {
+            hub.require_formats_for_call(Formats::V0_4).await?;
+            message.extras_mut().replaces = Some(id);
+            if original.is_strict() {
+                message.make_strict();
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_successor(original: &Message, message: &NewMessage) -> Result<(), Problem> {
+    if original.saga().is_some() {
+        let detail = "the original belongs to a saga, which alone can send it again";
+        return Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(original.id));
+    }
+    if message.hold.is_some() {
+        return Err(Problem::new(
+            code::BAD_REQUEST,
+            "a message that is sent again cannot be held, or be part of a transaction",
+        ));
+    }
+
+    let fields = [
+        ("/sender_service", message.sender == original.sender),
+        ("/target_service", message.target == original.target),
+        ("/ordering_key", message.ordering_key == original.ordering_key),
+    ];
+    let changed = fields.into_iter().filter(|(_, is_same)| !is_same);
+    let errors: Vec<_> =
+        changed.map(|(pointer, _)| FieldError::invalid(pointer, "must be that of the original")).collect();
+    if errors.is_empty() { Ok(()) } else { Err(Problem::fields(errors)) }
+}

@@ -1,0 +1,118 @@
+//! `GET /services/{name}/blocked-keys`.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use hub_core::access::Scope;
+use hub_core::error::code;
+use hub_core::id::MessageId;
+use hub_core::message::{BlockCause, BlockedKey};
+use hub_core::time::Timestamp;
+use hub_types::command;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::extract::{Caller, Params, service_name};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+
+const MAX_KEYS: u32 = 100;
+
+/// The blocked ordering keys of a service.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct BlockedKeyList {
+    /// At most 100, the longest blocked first.
+    items: Vec<BlockedKeyView>,
+    /// Whether more keys are blocked.
+    more: bool,
+}
+
+/// An ordering key that makes no progress.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct BlockedKeyView {
+    /// The key.
+    ordering_key: String,
+    /// The message that blocks it.
+    #[schema(value_type = String, format = "uuid")]
+    head: MessageId,
+    /// `dead_letter`, `lease`, `retry`, or `late_ack`: the head is delivered, but a consumer may still work on it.
+    cause: &'static str,
+    /// The number of the head's last attempt, unless it is a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempt: Option<u32>,
+    /// Since when the key is blocked.
+    #[schema(value_type = String, format = DateTime)]
+    since: Timestamp,
+    /// When the lease ends, the retry is due, or the dead letter expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    until: Option<Timestamp>,
+    /// How many messages wait behind the head. Counting stops at 10,000.
+    waiting: u64,
+    /// A command that lets the key go on, or shows why its head fails.
+    action: String,
+}
+
+impl BlockedKeyView {
+    fn new(blocked: BlockedKey, now: Timestamp) -> Self {
+        let BlockedKey { key, head, cause, attempt, blocked_for, until, waiting } = blocked;
+        let action = match cause {
+            BlockCause::DeadLetter => command::dead_letters_replay(head),
+            BlockCause::Lease => command::messages_nack(head, attempt.unwrap_or_default()),
+            BlockCause::Retry => command::messages_get(head),
+            BlockCause::LateAck => command::messages_ack(head),
+        };
+        Self {
+            ordering_key: key,
+            head,
+            cause: cause.as_str(),
+            attempt,
+            since: now.minus(blocked_for),
+            until,
+            waiting,
+            action,
+        }
+    }
+}
+
+/// List blocked ordering keys
+///
+/// A key is blocked if its head is a strict dead letter, or if a lease or retries have kept the next message waiting for a minute.
+#[utoipa::path(
+    get,
+    path = "/api/v1/services/{name}/blocked-keys",
+    operation_id = "listBlockedKeys",
+    tag = "services",
+    params(("name" = String, Path, description = "The service's name.")),
+    responses((status = 200, description = "The blocked keys.", body = BlockedKeyList)),
+)]
+pub(super) async fn list(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    params: Params,
+) -> Result<Json<BlockedKeyList>, Problem> {
+    // Keys are part of the messages.
+    caller.require_any(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
+    let name = service_name(&name)?;
+    if !caller.0.is_service(&name) && !caller.can_see_all() {
+        caller.require(Scope::MessagesTrack)?;
+    }
+    params.finish()?;
+
+    let deadline = hub.deadline();
+    let keys = hub
+        .store_call(deadline, hub.consumer_queue.blocked_keys(&name, MAX_KEYS + 1))
+        .await
+        .map_err(read_problem)?;
+    if keys.is_empty() && hub.target(&name, deadline).await?.is_none() {
+        return Err(Problem::new(code::NO_SERVICE, format!("no service {name} is registered")));
+    }
+
+    let now = hub.clock.now();
+    let more = keys.len() > MAX_KEYS as usize;
+    let items = keys.into_iter().take(MAX_KEYS as usize).map(|key| BlockedKeyView::new(key, now)).collect();
+    Ok(Json(BlockedKeyList { items, more }))
+}
