@@ -102,6 +102,14 @@ groups:
         annotations:
           summary: "The sender of a held message should have decided about it {{ $value | humanizeDuration }} ago"
 
+      - alert: MessageHubKeysBlocked
+        expr: max by (namespace, service) (hub_service_blocked_keys) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} ordering keys of `{{ $labels.service }}` are blocked"
+
       - alert: MessageHubDeadLetters
         expr: >-
           service:hub_service_dead_letters:max > 0

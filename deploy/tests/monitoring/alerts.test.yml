@@ -342,3 +342,16 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "PostgreSQL has lost acknowledged writes: `message-hub overview` names the span"}
       - {alertname: MessageHubDataLoss, eval_time: 4m, exp_alerts: []}
+
+  - name: Ordering keys are an alert once they have been blocked for five minutes
+    interval: 1m
+    input_series:
+      - series: hub_service_blocked_keys{job="message-hub", instance="a", service="ledger"}
+        values: 0 2 2 2 2 2 2 2 0
+    alert_rule_test:
+      - {alertname: MessageHubKeysBlocked, eval_time: 4m, exp_alerts: []}
+      - alertname: MessageHubKeysBlocked
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, service: ledger}
+            exp_annotations: {summary: "2 ordering keys of `ledger` are blocked"}

@@ -88,6 +88,14 @@ def test_services_in_trouble(nodes: list[Node], prometheus: Prometheus) -> None:
     fires(prometheus, "MessageHubMessagesWait", service="search")
 
 
+def test_a_dead_letter_of_a_strict_service(nodes: list[Node], prometheus: Prometheus) -> None:
+    register(nodes[0], {"ledger": Service(lambda _path: 400)})
+    command(nodes[0], "services", "register", "ledger", "--ordering", "strict")
+    message = ("--sender", "tester", "--target", "ledger", "--type", "tested", "--content", "1")
+    command(nodes[0], "messages", "send", *message, "--ordering-key", "ada")
+    fires(prometheus, "MessageHubKeysBlocked", service="ledger")
+
+
 def test_a_participant_that_does_not_hear_the_decision(nodes: list[Node], prometheus: Prometheus) -> None:
     def busy(path: str) -> int:
         return 200 if path.endswith("/prepare") else 503
