@@ -101,6 +101,14 @@ async fn preview(
     fields.extend(label.map(|label| ("label".to_owned(), label.into())));
     // A registration without any setting would keep those that were removed from the file.
     fields.entry("tags").or_insert_with(|| json!([]));
+    // The hub keeps these two unless a registration names them.
+    for (setting, kept, default) in [("mode", "pull", "push"), ("ordering", "strict", "skip_dead_letters")] {
+        if registry.services.get(name).is_some_and(|old| old.has(&format!("/delivery/{setting}"), kept))
+            && let Value::Object(delivery) = fields.entry("delivery").or_insert_with(|| json!({}))
+        {
+            delivery.entry(setting).or_insert_with(|| default.into());
+        }
+    }
     let body = Value::from(fields).to_string();
 
     let response = client.send(Call::post(format!("{REGISTER}?dry_run=true")).json(body.clone())).await?;
@@ -148,7 +156,7 @@ async fn require_unused(client: &Client, change: &PlannedChange) -> Result<(), F
         (
             format!("it has {}", pluralize(depth, "open message")),
             format!(
-                "wait for their delivery, or cancel them; to see them: message-hub messages list --target {name}"
+                "wait for their delivery, or cancel them and discard strict dead letters; to see them: message-hub messages list --target {name}"
             ),
         )
     } else {

@@ -1,6 +1,6 @@
 //! Sends the messages of a file in batches, waits when the hub asks for it, and reports the result of each message.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::feed::{self, FeedItem};
-use super::prepare::{MessagePreparer, PreparedMessage};
+use super::prepare::{MessagePreparer, PreparedMessage, TargetKey};
 use crate::batch_policy::{
     DEFAULT_BACKOFF, MAX_BATCH_BYTES, MAX_BATCH_SIZE, STALL_TIMEOUT, backoff_for, is_key_reused,
     is_transient, may_accept_smaller,
@@ -32,6 +32,8 @@ const LEGACY_PROBES: usize = 1_000;
 const MAX_LISTED_REJECTIONS: usize = 1_000;
 
 struct Item {
+    /// Its position in the file. A line can hold several messages.
+    number: u64,
     line: u64,
     message: PreparedMessage,
     /// Whether it is known that version 0.2 has not sent it.
@@ -75,7 +77,10 @@ struct BatchSender {
     legacy_keys: LegacyKeys,
     /// The line of the last message that was read.
     last_line: u64,
+    last_number: u64,
     queue: VecDeque<Item>,
+    /// The number of the first message of each ordering key that the hub has refused.
+    refused_keys: HashMap<TargetKey, u64>,
     /// The most messages that the hub takes in a request, as far as is known.
     max_batch_size: usize,
     /// The most to send next: fewer while a rate limit applies.
@@ -119,7 +124,9 @@ pub(super) async fn run(
         read_failure: None,
         legacy_keys: LegacyKeys::NotFound(0),
         last_line: 0,
+        last_number: 0,
         queue: VecDeque::new(),
+        refused_keys: HashMap::new(),
         max_batch_size: MAX_BATCH_SIZE,
         batch_size: MAX_BATCH_SIZE,
         totals: Totals::default(),
@@ -180,6 +187,11 @@ impl BatchSender {
                 }
                 return self.read_failure.take().map_or(Ok(()), Err);
             }
+
+            self.refuse_successors()?;
+            if self.queue.is_empty() {
+                continue;
+            }
             let Some((wait, why)) = self.send_batch().await? else { continue };
             if source::instant().saturating_duration_since(self.last_progress) > STALL_TIMEOUT {
                 return Err(why);
@@ -203,10 +215,16 @@ impl BatchSender {
             match tokio::time::timeout_at(deadline.into(), self.feed.recv()).await {
                 Ok(Some(Ok((line, message)))) => {
                     self.last_line = line;
+                    self.last_number += 1;
                     match message {
                         Ok(message) => {
                             size += message.text.len();
-                            self.queue.push_back(Item { line, is_probed: message.keys.is_none(), message });
+                            self.queue.push_back(Item {
+                                number: self.last_number,
+                                line,
+                                is_probed: message.keys.is_none(),
+                                message,
+                            });
                         }
                         Err(cause) => self.record_rejected(line, &cause, json!({ "detail": cause }))?,
                     }
@@ -300,8 +318,8 @@ impl BatchSender {
             }
             Err(Error::Refused(problem)) if matches!(problem.status, 400 | 413 | 422) => {
                 for item in batch {
-                    self.record_rejected(
-                        item.line,
+                    self.record_refusal(
+                        &item,
                         &problem.to_string(),
                         problem.raw.clone().unwrap_or_default(),
                     )?;
@@ -351,7 +369,7 @@ impl BatchSender {
                 retry = Some((backoff_for(&problem), Error::Refused(Box::new(problem)).into()));
                 again.push(item);
             } else {
-                self.record_rejected(item.line, &problem.to_string(), result)?;
+                self.record_refusal(&item, &problem.to_string(), result)?;
             }
         }
         self.bar.set_message(self.totals.summary());
@@ -375,6 +393,32 @@ impl BatchSender {
                 fields.insert("line".to_owned(), line.into());
             }
             self.bar.suspend(|| output::print(result.to_string().as_bytes()))?;
+        }
+        Ok(())
+    }
+
+    fn record_refusal(&mut self, item: &Item, cause: &str, problem: Value) -> Result<(), Failure> {
+        if let Some(key) = item.message.target_key() {
+            let first = self.refused_keys.entry(key).or_insert(item.number);
+            *first = item.number.min(*first);
+        }
+        self.record_rejected(item.line, cause, problem)
+    }
+
+    /// Takes the messages out of the queue that would overtake a refused one of their ordering key.
+    fn refuse_successors(&mut self) -> Result<(), Failure> {
+        if self.refused_keys.is_empty() {
+            return Ok(());
+        }
+
+        for item in std::mem::take(&mut self.queue) {
+            match item.message.target_key().and_then(|key| self.refused_keys.get(&key)) {
+                Some(&refused) if refused < item.number => {
+                    let cause = "not sent, because an earlier message of its ordering key was refused: correct or remove that";
+                    self.record_rejected(item.line, cause, json!({ "detail": cause }))?;
+                }
+                _ => self.queue.push_back(item),
+            }
         }
         Ok(())
     }

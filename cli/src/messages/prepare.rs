@@ -28,7 +28,19 @@ pub(super) struct PreparedMessage {
     pub(super) keys: Option<DerivedKeys>,
 }
 
+/// An ordering key, with the service or topic in which it counts.
+#[derive(PartialEq, Eq, Hash, serde::Deserialize)]
+pub(super) struct TargetKey {
+    #[serde(alias = "topic")]
+    target_service: String,
+    ordering_key: String,
+}
+
 impl PreparedMessage {
+    pub(super) fn target_key(&self) -> Option<TargetKey> {
+        serde_json::from_str(&self.text).ok()
+    }
+
     /// The message with its key.
     pub(super) fn to_json(&self) -> String {
         self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.current))

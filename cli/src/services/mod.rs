@@ -247,13 +247,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Routes(_) => show_with_list(output, &response.body, ROUTE, "/instances", ROUTES),
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
         Command::Backlog(_) => output.item(&response.body, BACKLOG),
-        Command::BlockedKeys(_) => {
-            output.page(&response.body, BLOCKED_KEYS)?;
-            if output::parse(&response.body)?.get("more").is_some_and(|more| more == true) {
-                output::note("more keys are blocked; these have been blocked the longest");
-            }
-            Ok(())
-        }
+        Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
@@ -331,6 +325,21 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::BlockedKeys(service) => Call::get(service_path(&service.name, "/blocked-keys")),
         Command::Secret(secret) => secret.call()?,
     })
+}
+
+fn show_blocked_keys(output: Output, name: &ServiceName, body: &Bytes) -> Result<(), Failure> {
+    output.page(body, BLOCKED_KEYS)?;
+
+    let list = output::parse(body)?;
+    if list["more"] == true {
+        output::note("more keys are blocked; these have been blocked the longest");
+    }
+    if list["items"].as_array().into_iter().flatten().any(|key| key["cause"] == "dead_letter") {
+        output::note(&format!(
+            "once the cause is fixed, replay all in order: message-hub dead-letters replay --service {name}"
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
