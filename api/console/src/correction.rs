@@ -14,6 +14,8 @@ const PLACEHOLDER: &str = "‹content›";
 #[derive(Debug, Serialize)]
 pub(crate) struct Correction {
     path: String,
+    /// Whether the call also discards the original.
+    replaces: bool,
     /// The body of the call, without the content.
     body: String,
     /// The body for `curl`.
@@ -34,6 +36,7 @@ pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>
     let query = if message.needs_replacement() { format!("?replaces={}", message.id) } else { String::new() };
     Ok(Some(Correction {
         path: format!("/api/v1/messages{query}"),
+        replaces: message.needs_replacement(),
         body,
         by_hand,
         command: command::messages_send(message, PLACEHOLDER),

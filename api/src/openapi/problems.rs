@@ -133,7 +133,8 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         }
         "ackMessage" => (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, MESSAGE]),
         "ackMessages" => (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL]),
-        "nackMessage" | "extendLease" => {
+        "listCheckBacks" => (Some(CONSUMERS), &[CONTROL, STORE, &[code::FOREIGN_SERVICE]]),
+        "nackMessage" | "releaseLease" | "extendLease" => {
             (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, MESSAGE, &[code::DEFERRAL_PENDING]])
         }
         "replayDeadLetter" => (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED]]),

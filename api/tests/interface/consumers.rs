@@ -56,6 +56,11 @@ async fn a_consumer_receives_the_body_of_a_push_with_the_end_of_its_lease() {
 async fn only_a_pull_service_itself_receives() {
     let harness = Harness::with_all_modes(|_| {}).await;
     call_as(&harness, "stock", RECEIVE, &json!({})).await.rejected(code::FOREIGN_SERVICE);
+    let other = token("stock", &[Scope::MessagesReceive]);
+    harness
+        .call(Call::get("/api/v1/services/printer/check-backs").token(&other))
+        .await
+        .rejected(code::FOREIGN_SERVICE);
     let reader = token("printer", &[Scope::MessagesRead, Scope::MessagesSend]);
     harness.call(Call::post(RECEIVE).token(&reader)).await.rejected(code::SCOPE);
     for (name, code) in
@@ -68,9 +73,12 @@ async fn only_a_pull_service_itself_receives() {
 #[tokio::test]
 async fn another_service_cannot_end_or_extend_a_lease() {
     let (harness, path) = received(json!({})).await;
-    for (call, body) in
-        [("ack", json!({})), ("nack", json!({"attempt": 1})), ("extend", json!({"attempt": 1, "seconds": 5}))]
-    {
+    for (call, body) in [
+        ("ack", json!({})),
+        ("nack", json!({"attempt": 1})),
+        ("release", json!({"attempt": 1})),
+        ("extend", json!({"attempt": 1, "seconds": 5})),
+    ] {
         call_as(&harness, "shop", &format!("{path}/{call}"), &body).await.rejected(code::NO_MESSAGE);
     }
     assert_eq!(harness.call(Call::get(&path).admin()).await.json()["status"], "delivering");

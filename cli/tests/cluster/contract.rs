@@ -370,9 +370,14 @@ async fn topics_and_consumers(api: &Contract, url: &str, name: &str) -> anyhow::
     let received = call(200, Method::POST, &format!("/api/v1/services/{name}-puller/receive")).await?;
     let id = received["messages"][0]["id"].as_str().context("no copy")?;
     let copy = format!("/api/v1/messages/{id}");
-    post(200, &format!("{copy}/extend"), json!({"attempt": 1, "seconds": 60})).await?;
+    post(204, &format!("{copy}/release"), json!({"attempt": 1})).await?;
+    call(200, Method::POST, &format!("/api/v1/services/{name}-puller/receive")).await?;
+    for list in ["blocked-keys", "check-backs"] {
+        call(200, Method::GET, &format!("/api/v1/services/{name}-puller/{list}")).await?;
+    }
+    post(200, &format!("{copy}/extend"), json!({"attempt": 2, "seconds": 60})).await?;
     for status in [200, 409] {
-        post(status, &format!("{copy}/nack"), json!({"attempt": 1})).await?;
+        post(status, &format!("{copy}/nack"), json!({"attempt": 2})).await?;
     }
     call(200, Method::POST, &format!("{copy}/ack")).await?;
     post(200, "/api/v1/messages/ack", json!({"ids": [id, publication["id"]]})).await?;

@@ -13,9 +13,8 @@ use hub_storage::suite::RealClock;
 use hub_types::message_input::{CheckInput, MessageInput};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
-use tokio::process::Command;
 
-use crate::support::{Http, Receiver, TestNode, single_node, until};
+use crate::support::{Http, Receiver, TestNode, shell, single_node, until};
 
 /// A request to send with `?hold=true`.
 fn full_request(now: Timestamp) -> MessageInput {
@@ -109,19 +108,6 @@ fn ensure_fields(way: &str, found: &Value, expected: &Value) -> anyhow::Result<(
         ensure!(found[name] == *value, "{way}: {name} is not {value} in {found}");
     }
     Ok(())
-}
-
-/// Runs a command line as an operator would paste it into a shell. Returns its output.
-async fn shell(line: &str, url: &str) -> anyhow::Result<String> {
-    let arguments = line.strip_prefix("message-hub ").with_context(|| format!("not our command: {line}"))?;
-    let output = Command::new("sh")
-        .args(["-c", &format!("exec \"$0\" {arguments}"), env!("CARGO_BIN_EXE_message-hub")])
-        .env("MESSAGE_HUB_URL", url)
-        .env_remove("MESSAGE_HUB_TOKEN")
-        .output()
-        .await?;
-    ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
 }
 
 fn id_of(message: &Value) -> anyhow::Result<String> {
@@ -241,6 +227,11 @@ async fn reject_and_correct(request: fn(Timestamp) -> MessageInput) -> anyhow::R
     })
     .await?;
 
+    let (_, page) = http.get(&format!("{url}/ui/messages/{id}")).await?;
+    let body = page.as_str().and_then(correction_form_body).with_context(|| format!("no form in {page}"))?;
+    let corrected = send(&http, &url, "", serde_json::from_str(&body)?).await?;
+    ensure_fields("console", &read(&http, &url, &corrected).await?, &expected.corrected)?;
+
     let shown = shell(&format!("message-hub messages get {id}"), &url).await?;
     let command = shown.lines().find_map(|line| line.get(line.find("message-hub messages send")?..));
     let command = command.with_context(|| format!("no command in {shown}"))?;
@@ -248,10 +239,6 @@ async fn reject_and_correct(request: fn(Timestamp) -> MessageInput) -> anyhow::R
     let corrected = id_of(&serde_json::from_str(&output)?)?;
     ensure_fields("command line", &read(&http, &url, &corrected).await?, &expected.corrected)?;
 
-    let (_, page) = http.get(&format!("{url}/ui/messages/{id}")).await?;
-    let body = page.as_str().and_then(correction_form_body).with_context(|| format!("no form in {page}"))?;
-    let corrected = send(&http, &url, "", serde_json::from_str(&body)?).await?;
-    ensure_fields("console", &read(&http, &url, &corrected).await?, &expected.corrected)?;
     node.stop().await;
     Ok(())
 }

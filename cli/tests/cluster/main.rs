@@ -20,6 +20,7 @@ mod patterns;
 mod proxy;
 mod quorum_loss;
 mod recovery;
+mod repairs;
 mod sagas;
 #[path = "../../../api/tests/interface/schema.rs"]
 mod schema;

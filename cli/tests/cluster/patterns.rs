@@ -134,12 +134,9 @@ async fn consumers_pull_in_order_and_reply_through_any_node() -> anyhow::Result<
 async fn a_pushed_service_replies_or_defers_and_can_change_to_pull() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;
     let work = |Json(message): Json<Value>| async move {
-        let status = if message["message_type"] == "long" { StatusCode::ACCEPTED } else { StatusCode::OK };
-        (
-            status,
-            [("hub-defer", if message["attempt"] == 1 { "1" } else { "600" })],
-            Json(message["content"].clone()),
-        )
+        let seconds = if message["attempt"] == 1 { "1" } else { "600" };
+        let deferral = (message["message_type"] == "long").then_some([("hub-defer", seconds)]);
+        (StatusCode::OK, deferral, Json(message["content"].clone()))
     };
     let (url, _server) = serve_router(Router::new().route("/messages", post(work))).await?;
     let pushed = json!({"name": "worker", "url": url, "health_check": {"kind": "none"}});

@@ -190,10 +190,12 @@ async fn a_cluster_moves_through_the_one_node_that_is_left() -> anyhow::Result<(
         .await?;
         wait_for_voters(&http, &nodes[0].url, left).await?;
     }
+    // A node shows its new voters before it has applied their entry, but accepts this only afterwards.
+    post(&http, &nodes[0].url, "other", json!({})).await?;
     stop_all(&mut nodes).await;
     assert_copy_fails(&nodes[1].folder, &url, 3, "HUB-2028")?;
     let report = copy_ok(&nodes[0].folder, &url, &[])?;
-    ensure!(report["messages"] == 2 && report["open"] == 1, "{report}");
+    ensure!(report["messages"] == 3 && report["open"] == 2, "{report}");
 
     let mut first = TestNode::start(&nodes[0].folder, &[("postgres.url", &url)]).await?;
     first.ready(&http).await?;

@@ -409,3 +409,16 @@ impl Receiver {
         self.received.lock().clone()
     }
 }
+
+/// Runs a command line as an operator would paste it into a shell. Returns its output.
+pub(crate) async fn shell(line: &str, url: &str) -> anyhow::Result<String> {
+    let arguments = line.strip_prefix("message-hub ").with_context(|| format!("not our command: {line}"))?;
+    let output = tokio::process::Command::new("sh")
+        .args(["-c", &format!("exec \"$0\" {arguments}"), env!("CARGO_BIN_EXE_message-hub")])
+        .env("MESSAGE_HUB_URL", url)
+        .env_remove("MESSAGE_HUB_TOKEN")
+        .output()
+        .await?;
+    anyhow::ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}

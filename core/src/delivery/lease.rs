@@ -27,9 +27,23 @@ pub struct Ack {
     pub attempt: Option<u32>,
     /// The response of the attempt.
     pub reply: Option<Arc<str>>,
+    /// Whether the consumer had a reply that it could not send. Needs the formats of version 0.4.
+    pub reply_dropped: bool,
 }
 
 impl Ack {
+    /// An ack without an attempt and without a reply.
+    #[must_use]
+    pub const fn new(message: MessageId) -> Self {
+        Self { message, attempt: None, reply: None, reply_dropped: false }
+    }
+
+    /// The `error_class` of the attempt that it ends.
+    #[must_use]
+    pub fn error_class(&self) -> Option<&'static str> {
+        self.reply_dropped.then_some(Attempt::REPLY_CUT)
+    }
+
     /// Whether it comes from an earlier attempt than `current`, whose holder may then still be at work.
     #[must_use]
     pub fn is_late(&self, current: u32) -> bool {
@@ -40,6 +54,7 @@ impl Ack {
     #[must_use]
     pub fn into_attempt(self, number: u32, started_at: Timestamp, now: Timestamp) -> Attempt {
         Attempt {
+            error_class: self.error_class().map(Into::into),
             response: self.reply,
             ..consumer_attempt(number, AttemptOutcome::Delivered, started_at, now)
         }
@@ -95,6 +110,12 @@ impl ConsumerLease {
     pub const fn extend(&self, until: Timestamp) -> Settlement {
         let outcome = SettleOutcome::Extend { until };
         Settlement { claim: self.claim(until), outcome, attempt: None, error: None, urgent: true }
+    }
+
+    /// The settlement that returns the message unused.
+    #[must_use]
+    pub fn release(&self, now: Timestamp) -> Settlement {
+        Settlement { urgent: true, ..Settlement::without_attempt(self.claim(now), SettleOutcome::Released) }
     }
 
     /// The settlement of a nack: a retry while `max_retries` allows one, or else a dead letter. `random_below` returns a random

@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 const MIN_HEAD_WAIT: Duration = Duration::from_millis(50);
 /// How long a queue without new messages is assumed to be unchanged, and how long senders without a queue are remembered.
 const STATS_TTL: Duration = Duration::from_secs(10);
-/// A light sender has less than this fraction of a stalled backlog.
+/// A light sender has less than this fraction of what the heaviest has in a backlog.
 const SMALL_SHARE_DIVISOR: u64 = 4;
 
 /// The messages that wait for a target.
@@ -46,17 +46,17 @@ struct TargetQueue {
     dirty: bool,
     /// The position of each sender's last message, in microseconds since the Unix epoch.
     last_by_sender: HashMap<ServiceName, i64>,
-    /// About how many of the waiting messages each sender has sent.
+    /// About how many of the waiting messages each sender has sent, including those behind the heads of ordering keys.
     shares: HashMap<ServiceName, u64>,
-    /// Whether messages wait, but none is due. There is no queue then, so only `shares` tells light senders from heavy ones.
-    is_stalled: bool,
+    /// How many were waiting at `measured_at`.
+    waiting: u64,
 }
 
 impl TargetQueue {
-    fn update_shares(&mut self, stats: Option<QueueStats>, now: Timestamp) {
+    fn update_shares(&mut self, stats: Option<QueueStats>) {
         let waiting = stats.map_or(0, |stats| stats.waiting);
         let known: u64 = self.shares.values().sum();
-        self.is_stalled = stats.is_some_and(|stats| stats.head_due_at > now) && known >= waiting / 2;
+        self.waiting = waiting;
 
         if known > waiting {
             self.shares.values_mut().for_each(|share| *share = share.saturating_mul(waiting) / known);
@@ -65,7 +65,12 @@ impl TargetQueue {
     }
 
     fn has_small_share(&self, sender: &ServiceName) -> bool {
-        self.shares.get(sender).unwrap_or(&0) * SMALL_SHARE_DIVISOR < self.shares.values().sum()
+        // Otherwise, most of the backlog is older than this queue, or newer than its measurement.
+        let known: u64 = self.shares.values().sum();
+        let is_reliable = known.abs_diff(self.waiting) <= self.waiting / 2;
+
+        let largest = self.shares.values().copied().max().unwrap_or(0);
+        is_reliable && self.shares.get(sender).unwrap_or(&0) * SMALL_SHARE_DIVISOR < largest
     }
 }
 
@@ -98,7 +103,7 @@ impl FairQueue {
     /// Notes how long the queue of a target is; `None` if nothing waits for it.
     pub fn update_stats(&mut self, name: &ServiceName, queue: Option<QueueStats>, now: Timestamp) {
         let Some(target) = self.targets.get_mut(name) else { return };
-        target.update_shares(queue, now);
+        target.update_shares(queue);
 
         let queue = queue
             .filter(|queue| queue.head_due_at >= self.since && now.since(queue.head_due_at) >= MIN_HEAD_WAIT);
@@ -126,7 +131,7 @@ impl FairQueue {
             dirty: true,
             last_by_sender: HashMap::new(),
             shares: HashMap::new(),
-            is_stalled: false,
+            waiting: 0,
         });
         target.dirty = true;
         *target.shares.entry(sender.clone()).or_default() += 1;
@@ -147,8 +152,9 @@ impl FairQueue {
     #[must_use]
     pub fn is_light_sender(&self, target: &ServiceName, sender: &ServiceName) -> bool {
         let Some(target) = self.targets.get(target) else { return false };
-        let Some(queue) = target.queue else { return target.is_stalled && target.has_small_share(sender) };
-        target.last_by_sender.get(sender).is_none_or(|last| *last < queue.middle)
+        let is_in_front =
+            |queue: VirtualQueue| target.last_by_sender.get(sender).is_none_or(|last| *last < queue.middle);
+        target.queue.is_some_and(is_in_front) || target.has_small_share(sender)
     }
 }
 
@@ -241,6 +247,15 @@ mod tests {
 
         assert!(queue.is_light_sender(&target, &light));
         assert!(!queue.is_light_sender(&target, &heavy));
+
+        // Its own message is now the only one that is due.
+        queue.virtual_time(&target, &light, at(3_600_001));
+        queue.update_stats(
+            &target,
+            Some(QueueStats { head_due_at: at(3_600_001), waiting: 100 }),
+            at(3_604_000),
+        );
+        assert!(queue.is_light_sender(&target, &light));
     }
 
     #[test]

@@ -120,6 +120,20 @@ impl NewMessage {
         }
     }
 
+    /// Makes it the correction of a dead letter, with the same strictness and the same publication.
+    pub fn replace(&mut self, dead: &Message) {
+        let extras = self.extras_mut();
+        extras.replaces = Some(dead.id);
+        if let Some(original) = &dead.extras {
+            extras.topic.clone_from(&original.topic);
+            extras.publication_id = original.publication_id;
+        }
+
+        if dead.is_strict() {
+            self.make_strict();
+        }
+    }
+
     /// The dead letter that it replaces.
     #[must_use]
     pub fn replaces(&self) -> Option<MessageId> {

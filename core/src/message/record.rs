@@ -118,6 +118,12 @@ impl Record {
         self.status == Status::DeadLetter && self.message.is_strict()
     }
 
+    /// Whether it is a strict dead letter whose ordering key has gone on without it.
+    #[must_use]
+    pub fn is_expired_head(&self, now: Timestamp) -> bool {
+        self.is_dead_head() && self.message.expires_at.is_some_and(|end| end <= now)
+    }
+
     /// Whether it waits until an earlier message with its ordering key has ended.
     #[must_use]
     pub fn is_behind(&self) -> bool {

@@ -29,6 +29,11 @@ pub struct Pause {
     pub since: Timestamp,
 }
 
+impl Pause {
+    /// Its `by` after `cluster recover`.
+    pub const BY_RECOVERY: &str = "recovery";
+}
+
 fn own_bytes(transaction: &Transaction) -> u64 {
     transaction.branches.iter().map(|branch| branch.participant.own_bytes() as u64).sum()
 }

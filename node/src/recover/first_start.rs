@@ -7,6 +7,7 @@ use hub_core::control::{Command, Formats, Refusal, Reply, SagaCommand, Transacti
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, Submitted};
+use hub_core::transaction::Pause;
 use tracing::warn;
 
 use crate::context::NodeContext;
@@ -91,7 +92,7 @@ async fn pause_transactions(
     groups: &Groups,
     deadline: Instant,
 ) -> Result<(), ProposeError> {
-    let pause = Command::Transaction(TransactionCommand::Pause { by: "recovery".into() });
+    let pause = Command::Transaction(TransactionCommand::Pause { by: Pause::BY_RECOVERY.into() });
     let proposal = Submitted { request: context.ids.request_id(), command: pause };
     groups.control.propose(proposal, deadline).await?;
     let state = groups.view.view();

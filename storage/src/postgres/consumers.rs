@@ -79,6 +79,7 @@ impl ConsumerQueue for Store {
                 .bind(array(&sorted, |ack| ack.reply.as_deref().map(|reply| charset.sanitize(reply))))
                 .bind(inner.ports.clock.now().as_millis())
                 .bind(array(&sorted, |ack| ack.attempt.map(i64::from)))
+                .bind(array(&sorted, |ack| ack.error_class()))
         };
         let rows = settle::execute_with_retry(inner, "writing acks", deadline, &mut false, query).await?;
         let mut ended: HashSet<MessageId> =

@@ -222,6 +222,7 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
 /// because a concurrent write may have committed a lower one than its own.
 pub(super) const SELECT_KEY: &str = "SELECT d.id, $5::int8 AS place, d.bytes FROM deliveries d \
       WHERE d.target = $1 AND d.ordering_key = $2 AND d.own_due IS NULL AND $3::int8 IS NULL \
+     UNION ALL SELECT l.id, $5, l.bytes FROM key_locks l WHERE l.target = $1 AND l.ordering_key = $2 AND $3 IS NULL \
      UNION ALL (SELECT d.id, d.place, d.bytes FROM deliveries d \
       WHERE d.target = $1 AND d.ordering_key = $2 AND d.own_due IS NOT NULL AND d.place > coalesce($3, $5) ORDER BY d.place LIMIT $4) \
      ORDER BY place";

@@ -35,6 +35,7 @@ impl Harness {
         let dead = self.take_and_settle(REJECTED).await?;
         let behind = self.accept(self.strict(2)?).await?.id;
         ensure_eq!(self.take(TARGET, 5).await?, [], "taken past a dead letter");
+        ensure_eq!(self.key_list("a").await?, [dead, behind], "the list of the key");
         Ok([dead, behind])
     }
 
@@ -46,7 +47,7 @@ impl Harness {
     async fn ack_attempt(&self, message: MessageId, attempt: u32) -> Result<Vec<AckOutcome>, Failure> {
         Ok(self
             .consumers
-            .ack(vec![Ack { message, attempt: Some(attempt), reply: None }], self.deadline())
+            .ack(vec![Ack { attempt: Some(attempt), ..Ack::new(message) }], self.deadline())
             .await?)
     }
 

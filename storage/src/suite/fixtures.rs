@@ -296,7 +296,7 @@ impl Harness {
     }
 
     pub(super) async fn ack(&self, message: MessageId) -> Result<AckOutcome, Failure> {
-        let ack = Ack { message, attempt: None, reply: Some("done".into()) };
+        let ack = Ack { reply: Some("done".into()), ..Ack::new(message) };
         let outcome = self.consumers.ack(vec![ack], self.deadline()).await?.pop();
         outcome.ok_or_else(|| Failure::new("no answer to an ack".to_owned()))
     }

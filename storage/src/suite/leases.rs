@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{
-    AttemptOutcome, Claim, ConsumerLease, DeadReason, LEASE_EXPIRED_ERROR, Nack, RetryPolicy, SettleOutcome,
-    Settlement,
+    Ack, AttemptOutcome, Claim, ConsumerLease, DeadReason, LEASE_EXPIRED_ERROR, Nack, RetryPolicy,
+    SettleOutcome, Settlement,
 };
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Status, Summary};
@@ -225,6 +225,29 @@ pub(super) async fn an_ack_may_overtake_its_deferral(harness: &Harness) -> CaseR
         "its attempts"
     );
     ensure_eq!(harness.backlog("target").await?.in_flight, 0, "in flight");
+    Ok(())
+}
+
+pub(super) async fn a_released_lease_uses_no_retry(harness: &Harness) -> CaseResult {
+    let id = harness.send_one("puller").await?;
+    harness.take_one("puller").await?;
+
+    let release = harness.lease(id, 1).await?.release(harness.now());
+    ensure!(harness.settle_lease(release).await?, "the release had no effect");
+
+    ensure_eq!(harness.take_one("puller").await?.claim.attempt, 2, "its next attempt");
+    ensure_eq!(harness.get(id).await?.retry_count, 0, "its retries");
+    Ok(())
+}
+
+pub(super) async fn an_ack_records_that_its_reply_was_dropped(harness: &Harness) -> CaseResult {
+    let id = harness.send_one("puller").await?;
+    harness.take_one("puller").await?;
+
+    harness.consumers.ack(vec![Ack { reply_dropped: true, ..Ack::new(id) }], harness.deadline()).await?;
+
+    let class = harness.get(id).await?.attempts.pop().and_then(|attempt| attempt.error_class);
+    ensure_eq!(class.as_deref(), Some("reply_cut"), "its error class");
     Ok(())
 }
 

@@ -175,6 +175,8 @@ pub fn cases() -> Vec<Case> {
         leases::a_deferral_passes_the_claim_to_the_consumer,
         leases::an_ack_may_overtake_its_deferral,
         leases::only_messages_without_retries_are_taken_as_exhausted,
+        leases::a_released_lease_uses_no_retry,
+        leases::an_ack_records_that_its_reply_was_dropped,
         leases::a_nack_needs_the_current_lease,
         leases::the_listener_hears_of_due_and_ended_messages,
         accept::a_full_backlog_makes_a_dead_letter_if_asked,

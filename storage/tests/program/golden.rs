@@ -226,18 +226,20 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("set_key_retention", Command::SetKeyRetention(Duration::from_secs(600))),
         ("extend_leases", Command::ExtendLeases(Duration::from_secs(10))),
-        ("ack_v2", Command::Ack(vec![Ack { message: id(1), attempt: Some(2), reply: Some("[1]".into()) }])),
+        (
+            "ack_v2",
+            Command::Ack(vec![Ack {
+                message: id(1),
+                attempt: Some(2),
+                reply: Some("[1]".into()),
+                reply_dropped: true,
+            }]),
+        ),
         ("claim_one", Command::ClaimOne(claim_one)),
         ("insert_v5", Command::Insert(with_key_and_extras())),
         ("settle_v2", Command::Settle(settlements_v2())),
         ("take", Command::Take { take, aging_interval: Duration::from_secs(600) }),
-        (
-            "ack",
-            Command::Ack(vec![
-                Ack { message: id(1), attempt: None, reply: Some("[1]".into()) },
-                Ack { message: id(2), attempt: None, reply: None },
-            ]),
-        ),
+        ("ack", Command::Ack(vec![Ack { reply: Some("[1]".into()), ..Ack::new(id(1)) }, Ack::new(id(2))])),
         ("drop_dead_letters", Command::DropDeadLetters(vec![id(1), id(2)])),
         ("forget_audits", Command::PruneAudit(PruneAudit { before: at(9), limit: 1_000 })),
     ]

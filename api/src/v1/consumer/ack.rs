@@ -40,6 +40,9 @@ struct AckInput<'a> {
     /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
     #[schema(value_type = Option<Value>)]
     reply: Option<&'a RawValue>,
+    /// The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say why.
+    #[schema(required = false)]
+    reply_dropped: bool,
 }
 
 /// Several messages whose work is done.
@@ -100,15 +103,16 @@ pub(super) async fn ack(
     admit_call(&hub, &caller, params).await?;
     let message = message_id(&id)?;
     let body = read_optional_body(&hub, &headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
-    let AckInput { attempt, reply } = json::read_valid(&body.bytes, |reader| AckInput {
+    let AckInput { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AckInput {
         attempt: reader.number("attempt", 1, u32::MAX.into()).map(|attempt| attempt as u32),
         reply: reader.raw("reply"),
+        reply_dropped: reader.typed("reply_dropped", "true or false").unwrap_or(false),
     })?;
     if reply.is_some_and(|reply| reply.get().len() > MAX_REPLY_BYTES) {
         let detail = format!("must be at most {MAX_REPLY_BYTES} bytes");
         return Err(Problem::fields(vec![FieldError::too_large("/reply", detail)]));
     }
-    let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()) };
+    let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()), reply_dropped };
     ack_all(&hub, &caller, vec![ack]).await?.pop().unwrap_or_else(|| Err(Problem::internal())).map(Json)
 }
 
@@ -151,8 +155,7 @@ pub(super) async fn ack_batch(
     let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
     let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, AckBatchInput::read)?;
     let mut attempts = attempts.into_iter().flatten().map(NonZeroU32::get);
-    let acks =
-        ids.into_iter().map(|message| Ack { message, attempt: attempts.next(), reply: None }).collect();
+    let acks = ids.into_iter().map(|message| Ack { attempt: attempts.next(), ..Ack::new(message) }).collect();
 
     let outcomes = ack_all(&hub, &caller, acks).await?;
     let results = outcomes.iter().map(|outcome| match outcome {
@@ -169,7 +172,10 @@ async fn ack_all(
     mut acks: Vec<Ack>,
 ) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
     if hub.view.current().formats < Formats::V0_4 {
-        acks.iter_mut().for_each(|ack| ack.attempt = None);
+        for ack in &mut acks {
+            ack.attempt = None;
+            ack.reply_dropped = false;
+        }
     }
 
     let deadline = hub.deadline();

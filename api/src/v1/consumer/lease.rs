@@ -1,4 +1,4 @@
-//! The calls that need the current lease on a message: nack and extend.
+//! The calls that need the current lease on a message: nack, release and extend.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use hub_core::delivery::{Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
 use hub_core::port::Consistency;
 use hub_types::consumer::{ExtendInput, LeaseView, NackInput};
+use utoipa::ToSchema;
 
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Caller, Params, message_id, read_optional_body};
@@ -50,11 +51,7 @@ pub(super) async fn nack(
     let (attempt, nack) = json::read_valid(&body.bytes, |reader| (read_attempt(reader), read_nack(reader)))?;
     let deadline = hub.deadline();
     let summary = read_own(&hub, &caller, id, deadline).await?;
-    if summary.has_ordering_key && summary.status == Status::Delivered && summary.attempt == attempt {
-        // After a late ack, the key has waited for this holder to stop.
-        let ack = Ack { message: id, attempt: None, reply: None };
-        hub.store_call(deadline, hub.consumer_queue.ack(vec![ack], deadline)).await?;
-    }
+    unlock_key(&hub, id, &summary, attempt, deadline).await?;
 
     let lease = find_lease(id, &summary, attempt)?;
     let (status, retry_at) =
@@ -64,6 +61,54 @@ pub(super) async fn nack(
             None => return Err(lease_lost(id, attempt)),
         };
     Ok(Json(LeaseView { id, status: status.into(), retry_at, lease_until: None }))
+}
+
+/// A lease under which no work was begun.
+#[derive(ToSchema)]
+#[schema(example = json!({"attempt": 1}))]
+struct ReleaseInput {
+    /// The `attempt` of the message as you received it.
+    #[schema(minimum = 1)]
+    attempt: u32,
+}
+
+/// Release a lease
+///
+/// Returns a message on which the consumer has not begun, for example because it shuts down. The message is due at once, and
+/// uses up no retry.
+#[utoipa::path(
+    post,
+    path = "/api/v1/messages/{id}/release",
+    operation_id = "releaseLease",
+    tag = "consumers",
+    params(("id" = String, Path, description = "The message's id.", format = "uuid")),
+    request_body = ReleaseInput,
+    responses((status = 204, description = "The message waits for another consumer.")),
+)]
+pub(super) async fn release(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<StatusCode, Problem> {
+    admit_call(&hub, &caller, params).await?;
+    let id = message_id(&id)?;
+    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
+    let ReleaseInput { attempt } =
+        json::read_valid(&body.bytes, |reader| ReleaseInput { attempt: read_attempt(reader) })?;
+
+    let deadline = hub.deadline();
+    let summary = read_own(&hub, &caller, id, deadline).await?;
+    unlock_key(&hub, id, &summary, attempt, deadline).await?;
+
+    let settlement = find_lease(id, &summary, attempt)?.release(hub.clock.now());
+    if hub.store_call(deadline, hub.consumer_queue.settle_leases(vec![settlement], deadline)).await? != [true]
+    {
+        return Err(lease_lost(id, attempt));
+    }
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Extend a lease
@@ -126,6 +171,20 @@ fn read_nack(reader: &mut Reader<'_, '_, '_>) -> Nack {
 async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {
     let found = read_summaries(hub, &[id], Consistency::Linearizable, deadline).await?.pop().flatten();
     require_own(hub, caller, found)
+}
+
+/// After a late ack, the ordering key has waited for the holder of the last attempt to stop.
+async fn unlock_key(
+    hub: &Hub,
+    id: MessageId,
+    summary: &Summary,
+    attempt: u32,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    if summary.has_ordering_key && summary.status == Status::Delivered && summary.attempt == attempt {
+        hub.store_call(deadline, hub.consumer_queue.ack(vec![Ack::new(id)], deadline)).await?;
+    }
+    Ok(())
 }
 
 fn find_lease(id: MessageId, summary: &Summary, attempt: u32) -> Result<ConsumerLease, Problem> {

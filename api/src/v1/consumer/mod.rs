@@ -1,6 +1,7 @@
 //! The calls of consumers: services that pull their messages, or have deferred a pushed one.
 
 mod ack;
+mod check_backs;
 mod lease;
 mod receive;
 mod restored;
@@ -32,7 +33,9 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(ack::ack))
         .routes(routes!(ack::ack_batch))
         .routes(routes!(lease::nack))
+        .routes(routes!(lease::release))
         .routes(routes!(lease::extend))
+        .routes(routes!(check_backs::list))
 }
 
 /// Checks what all these calls have in common: the scope, an empty query, and that the cluster can store leases.

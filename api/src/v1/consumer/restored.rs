@@ -1,8 +1,10 @@
-//! The leases in a restored store. Their acks may have been given after the backup, and then never come again.
+//! The leases in a restored or recovered store. It may have lost their acks, which never come again.
 
-use hub_core::delivery::{ConsumerLease, LEASE_GRACE_PERIOD};
+use std::time::Instant;
+
+use hub_core::delivery::{Ack, ConsumerLease, LEASE_GRACE_PERIOD};
 use hub_core::id::MessageId;
-use hub_core::message::{Filter, Status};
+use hub_core::message::{BlockCause, Filter, Status};
 use hub_core::port::Consistency;
 
 use super::read_summaries;
@@ -31,11 +33,36 @@ pub(crate) async fn shorten_leases(hub: &Hub) -> Result<(), Problem> {
             let summary = summary?;
             Some(ConsumerLease::find(id, &summary, summary.attempt).ok()?.extend(until))
         });
-        hub.store_call(deadline, hub.consumer_queue.settle_leases(settlements.collect(), deadline)).await?;
+        let settlements: Vec<_> = settlements.collect();
+        if !settlements.is_empty() {
+            hub.store_call(deadline, hub.consumer_queue.settle_leases(settlements, deadline)).await?;
+        }
 
         cursor = page.next;
         if cursor.is_none() {
-            return Ok(());
+            return unlock_late_acks(hub, deadline).await;
         }
     }
+}
+
+/// Lets the ordering keys go on that wait for the holder of a delivered message.
+async fn unlock_late_acks(hub: &Hub, deadline: Instant) -> Result<(), Problem> {
+    let counts =
+        hub.store_call(deadline, hub.consumer_queue.blocked_key_counts()).await.map_err(read_problem)?;
+
+    for count in counts.iter().filter(|count| count.keys > count.dead_letters) {
+        let keys = hub
+            .store_call(deadline, hub.consumer_queue.blocked_keys(&count.target, PAGE_SIZE))
+            .await
+            .map_err(read_problem)?;
+        let acks: Vec<Ack> = keys
+            .iter()
+            .filter(|key| key.cause == BlockCause::LateAck)
+            .map(|key| Ack::new(key.head))
+            .collect();
+        if !acks.is_empty() {
+            hub.store_call(deadline, hub.consumer_queue.ack(acks, deadline)).await?;
+        }
+    }
+    Ok(())
 }

@@ -46,17 +46,30 @@ impl Original {
         let (Self::Resent(id) | Self::Replaced(id)) = self;
         let found = hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline)).await;
         let found = found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message));
-        let original = found.ok_or_else(|| no_message().message_id(id))?.message;
+        let record = found.ok_or_else(|| no_message().message_id(id))?;
+        let original = &record.message;
 
-        check_successor(&original, message)?;
-        message.inherit_from(&original);
+        check_successor(original, message)?;
+        message.inherit_from(original);
 
         if let Self::Replaced(id) = self {
             hub.require_formats_for_call(Formats::V0_4).await?;
-            message.extras_mut().replaces = Some(id);
-            if original.is_strict() {
-                message.make_strict();
+            if record.is_expired_head(hub.clock.now()) {
+                let detail = "the original has expired, and its ordering key has gone on: a correction would arrive out of order";
+                return Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id));
             }
+            message.replace(original);
+        }
+        Ok(())
+    }
+
+    /// Refuses a request that the store has taken for a repeat of the original.
+    pub(super) fn require_new(self, accepted: MessageId) -> Result<(), Problem> {
+        let (Self::Resent(id) | Self::Replaced(id)) = self;
+        if accepted == id {
+            let detail =
+                "nothing was sent, because the idempotency key is that of the original: use a new one";
+            return Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id));
         }
         Ok(())
     }

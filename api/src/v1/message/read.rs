@@ -267,7 +267,7 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
-        ("ordering_key" = Option<String>, Query, description = "The open messages of this key, head first. Needs `target_service`, and allows no other filter."),
+        ("ordering_key" = Option<String>, Query, description = "The open messages of this key, head first, even if that is a strict dead letter. Needs `target_service`, and allows no other filter."),
         ("created_after" = Option<String>, Query, description = "Accepted at or after.", format = DateTime),
         ("created_before" = Option<String>, Query, description = "Accepted before.", format = DateTime),
         ("limit" = Option<u32>, Query, description = "1 to 500; default 50.", minimum = 1, maximum = 500),

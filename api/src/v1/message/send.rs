@@ -150,6 +150,10 @@ pub(super) async fn send(
     // Store the message. The response shows what is left of the rates, whether that succeeds or not.
     let accepted = store_message(&hub, message, &trace, deadline).await;
     drop(body);
+    if let (Ok(accepted), Some(original)) = (&accepted, original) {
+        original.require_new(accepted.id)?;
+    }
+
     let response = match (accepted, long_poll) {
         (Ok(accepted), Some(long_poll)) => {
             reply_response(&hub, accepted, &long_poll).await.map(|response| long_poll.finish(response))

@@ -161,8 +161,13 @@ pub(super) fn message_response(
 ) -> Result<Response, Problem> {
     let view = message_view(caller, record, true).map_err(|error| corrupt_message(&error))?;
     let held_back_by = held_back_by.map(Cow::Borrowed);
-    let waiting_for = waiting_for
-        .map(|wait| if needs_correction(record) { wait.action(correction_command(&view)) } else { wait });
+    let waiting_for = waiting_for.map(|wait| {
+        if wait.action.is_none() && needs_correction(record) {
+            wait.action(correction_command(&view))
+        } else {
+            wait
+        }
+    });
     Ok(json_response(&MessageView { held_back_by, waiting_for, ..view }, consistency))
 }
 

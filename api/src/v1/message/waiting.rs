@@ -165,7 +165,7 @@ fn undecided(sender: &ServiceName, state: &State) -> String {
 /// A dead letter. If its target refused it for good, only other content helps, and the target's answer may say what is wrong.
 pub(super) fn dead_lettered(record: &Record, now: Timestamp) -> WaitingFor {
     let mut wait = dead_letter_advice(record, now);
-    if record.is_dead_head() && record.message.expires_at.is_none_or(|end| end > now) {
+    if record.is_dead_head() && !record.is_expired_head(now) {
         wait.explanation.push_str(". It blocks its ordering key until it is replayed, replaced or discarded");
     }
     wait
@@ -182,7 +182,7 @@ fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
         )
         .action(command::sagas_get(saga.origin.id));
     }
-    if needs_correction(record) {
+    if needs_correction(record) && !record.is_expired_head(now) {
         let explanation = format!(
             "the hub has given up: {why}; unless its target has changed, the same content would be refused again, so correct \
              it and send it as a new message"

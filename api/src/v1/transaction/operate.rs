@@ -12,7 +12,7 @@ use hub_core::control::{Command, Formats, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::BranchId;
 use hub_core::port::Consistency;
-use hub_core::transaction::{BranchEnd, MAX_TEXT_BYTES, Refused, Transaction};
+use hub_core::transaction::{BranchEnd, MAX_TEXT_BYTES, Pause, Refused, Transaction};
 
 use super::decide::propose;
 use super::input::ResolveInput;
@@ -23,6 +23,7 @@ use crate::hub::Hub;
 use crate::json::Reader;
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
+use crate::v1::consumer::shorten_leases;
 use crate::v1::control::{ChangeRequest, set_revision_headers};
 use crate::v1::transaction_lookup::find;
 
@@ -177,8 +178,12 @@ async fn set_paused(
         let deadline = hub.deadline();
         if !paused {
             reject_during_restore_hold(hub, deadline).await?;
+            let state = hub.view.current();
+            if state.transactions.pause.as_ref().is_some_and(|pause| &*pause.by == Pause::BY_RECOVERY) {
+                shorten_leases(hub).await?;
+            }
         }
-        change.propose(hub, Command::Transaction(command), deadline).await
+        change.propose(hub, Command::Transaction(command), hub.deadline()).await
     };
     let changed = change.audited(hub, action, "transactions", work).await?;
     let mut response = Json(PausedView { paused }).into_response();

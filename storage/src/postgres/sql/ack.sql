@@ -3,10 +3,11 @@
 -- waits for the current lease.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now),
 gone AS (
-    DELETE FROM deliveries d USING unnest($2::uuid[], $3::text[], $5::int8[]) AS u(id, reply, attempt) CROSS JOIN moment n
+    DELETE FROM deliveries d USING unnest($2::uuid[], $3::text[], $5::int8[], $6::text[]) AS u(id, reply, attempt, error_class)
+    CROSS JOIN moment n
     WHERE d.id = ANY (ARRAY[u.id]) AND d.attempt > 0
     RETURNING d.id, d.target, d.retry_count, d.may_have_arrived, d.bytes, d.owner, d.ordering_key, u.reply, n.now,
-        u.attempt < d.attempt AS is_late, d.lease_end,
+        u.attempt < d.attempt AS is_late, d.lease_end, u.error_class,
         d.attempt + (d.owner IS NULL)::int AS attempt, greatest(hub_millis(n.now) - hub_millis(d.claimed_at), 0) AS duration_ms
 ),
 ended AS (
@@ -20,8 +21,8 @@ locked AS (
     WHERE g.is_late AND g.lease_end > g.now AND g.ordering_key IS NOT NULL
 ),
 noted AS (
-    INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, response)
-    SELECT g.id, g.attempt, 0, hub_time($4::int8 - g.duration_ms), g.duration_ms, 'delivered', g.reply FROM gone g
+    INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, response, error_class)
+    SELECT g.id, g.attempt, 0, hub_time($4::int8 - g.duration_ms), g.duration_ms, 'delivered', g.reply, g.error_class FROM gone g
     ON CONFLICT (id, number) DO NOTHING
 ),
 counted AS (

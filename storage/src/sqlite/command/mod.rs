@@ -275,8 +275,8 @@ impl codec::Command for Command {
                 Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
             }
             Self::ExtendLeases(by) => Envelope::required(KIND_EXTEND_LEASES, 1, &wire::millis(*by)),
-            Self::Ack(acks) if acks.iter().any(|ack| ack.attempt.is_some()) => {
-                Envelope::required(KIND_ACK, 2, &wire::AcksV2::of(acks))
+            Self::Ack(acks) if acks.iter().any(|ack| ack.attempt.is_some() || ack.reply_dropped) => {
+                Envelope::required(KIND_ACK, 2, &acks.iter().map(wire::AckV2::of).collect::<Vec<_>>())
             }
             Self::Ack(acks) => Envelope::required(KIND_ACK, 1, &wire::AcksV1::of(acks)),
             Self::Settle(all) if needs_settle_v2(all) => {

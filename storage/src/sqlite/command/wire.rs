@@ -795,32 +795,39 @@ pub(super) fn decode_acks(bytes: &[u8]) -> Result<Vec<Ack>, CodecError> {
     let AcksV1 { acks } = decode_body::<AcksV1<Text>>(bytes)?;
     Ok(acks
         .into_iter()
-        .map(|(id, reply)| Ack { message: MessageId(Uuid::from_bytes(id)), attempt: None, reply })
+        .map(|(id, reply)| Ack { reply, ..Ack::new(MessageId(Uuid::from_bytes(id))) })
         .collect())
 }
 
-/// The version that added the attempt.
+/// The version that added `attempt` and `reply_dropped`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct AcksV2<S> {
-    acks: Vec<([u8; 16], Option<u32>, Option<S>)>,
+pub(super) struct AckV2<S> {
+    id: [u8; 16],
+    attempt: Option<u32>,
+    reply: Option<S>,
+    reply_dropped: bool,
 }
 
-impl<'a> AcksV2<&'a str> {
-    pub(super) fn of(acks: &'a [Ack]) -> Self {
+impl<'a> AckV2<&'a str> {
+    pub(super) fn of(ack: &'a Ack) -> Self {
         Self {
-            acks: acks
-                .iter()
-                .map(|ack| (ack.message.0.into_bytes(), ack.attempt, ack.reply.as_deref()))
-                .collect(),
+            id: ack.message.0.into_bytes(),
+            attempt: ack.attempt,
+            reply: ack.reply.as_deref(),
+            reply_dropped: ack.reply_dropped,
         }
     }
 }
 
 pub(super) fn decode_acks_v2(bytes: &[u8]) -> Result<Vec<Ack>, CodecError> {
-    let AcksV2 { acks } = decode_body::<AcksV2<Text>>(bytes)?;
-    Ok(acks
+    Ok(decode_body::<Vec<AckV2<Text>>>(bytes)?
         .into_iter()
-        .map(|(id, attempt, reply)| Ack { message: MessageId(Uuid::from_bytes(id)), attempt, reply })
+        .map(|AckV2 { id, attempt, reply, reply_dropped }| Ack {
+            message: MessageId(Uuid::from_bytes(id)),
+            attempt,
+            reply,
+            reply_dropped,
+        })
         .collect())
 }
 

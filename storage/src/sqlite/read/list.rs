@@ -49,7 +49,7 @@ impl Reader {
         let during = "listing the messages of an ordering key";
         let mut transaction = self.up_to_date_pool().await?.begin().await.map_err(DbError::sql(during))?;
         let query = sqlx::query(SELECT_KEY).bind(target.as_str()).bind(key);
-        let query = query.bind(after.map_or(0, Cursor::place)).bind(limit.saturating_add(1));
+        let query = query.bind(after.map_or(-1, Cursor::place)).bind(limit.saturating_add(1));
         let rows = query.fetch_all(&mut *transaction).await.map_err(DbError::sql(during))?;
         let read = |row| {
             Ok(KeyEntry {
@@ -65,8 +65,11 @@ impl Reader {
     }
 }
 
-const SELECT_KEY: &str = "SELECT d.id AS id, d.place AS place, d.bytes AS bytes FROM deliveries d INDEXED BY deliveries_key \
-     WHERE d.target = ?1 AND d.ordering_key = ?2 AND d.place > ?3 ORDER BY d.place LIMIT +?4";
+/// The message that locks the key comes before all places, which begin at 1.
+const SELECT_KEY: &str = "SELECT k.id AS id, 0 AS place, k.bytes AS bytes FROM key_locks k \
+     WHERE k.target = ?1 AND k.ordering_key = ?2 AND ?3 < 0 \
+     UNION ALL SELECT d.id, d.place, d.bytes FROM deliveries d INDEXED BY deliveries_key \
+     WHERE d.target = ?1 AND d.ordering_key = ?2 AND d.place > ?3 ORDER BY place LIMIT +?4";
 
 /// Reads only the sizes, because the content may be spread over many pages of the database.
 static SELECT_SIZES: LazyLock<BulkStatement> = LazyLock::new(|| {

@@ -26,7 +26,7 @@ fn take(count: u32) -> Command {
 }
 
 fn ack(ids: &[MessageId]) -> Command {
-    Command::Ack(ids.iter().map(|&message| Ack { message, attempt: None, reply: None }).collect())
+    Command::Ack(ids.iter().map(|&message| Ack::new(message)).collect())
 }
 
 fn granted(reply: Reply) -> Vec<MessageId> {

@@ -312,6 +312,32 @@ async fn every_field_of_a_message_is_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_strict_dead_letter_stays_the_head_of_its_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = TestDatabase::with_manual_clock().await;
+    let clock = Arc::default();
+    let embedded = EmbeddedStore::open(folder.path(), &clock).await;
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        let mut message = NewMessage { ordering_key: Some("key".into()), ..embedded.message("target") };
+        message.make_strict();
+        ids.push(embedded.send(message).await);
+    }
+    embedded.attempt("target", SettleOutcome::Dead(DeadReason::Rejected), AttemptOutcome::Rejected).await;
+    embedded.close().await;
+
+    db.set_clock(clock.now()).await;
+    run(folder.path(), &db.url, &clock, |_| {}).await.unwrap();
+
+    let node = Node::start_with(&db.url, 9, clock.clone(), |_| {});
+    node.store.replay(ids[0], deadline()).await.unwrap();
+    for id in ids {
+        deliver_head(&node, id).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_keeps_its_order_and_new_messages_join_its_end() {
     let folder = tempfile::tempdir().unwrap();
     let db = TestDatabase::with_manual_clock().await;

@@ -104,10 +104,7 @@ impl Fixture {
 
     async fn ack(&self, leased: &Claimed, reply: &str) {
         self.store()
-            .ack(
-                vec![Ack { message: leased.message.id, attempt: None, reply: Some(reply.into()) }],
-                self.deadline(),
-            )
+            .ack(vec![Ack { reply: Some(reply.into()), ..Ack::new(leased.message.id) }], self.deadline())
             .await
             .unwrap();
     }

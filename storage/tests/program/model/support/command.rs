@@ -220,9 +220,7 @@ impl CommandGenerator {
                 };
                 Command::Take { take, aging_interval: Duration::from_secs(1) }
             }
-            Op::Ack(all) => Command::Ack(
-                all.iter().map(|number| Ack { message: id(*number), attempt: None, reply: None }).collect(),
-            ),
+            Op::Ack(all) => Command::Ack(all.iter().map(|number| Ack::new(id(*number))).collect()),
             Op::ClaimOne(number) => {
                 let lease = Duration::from_secs(8);
                 Command::ClaimOne(ClaimOne { owner: NodeId(1), term: 1, message: id(*number), lease })

@@ -1,0 +1,180 @@
+//! Order and leases while an operator corrects a file, a message or a manifest, or brings a node back.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use hub_core::port::Clock;
+use hub_core::time::Timestamp;
+use hub_storage::suite::RealClock;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::{Http, TestNode, shell, until};
+
+/// A node with the strict pull service `ledger`.
+struct Ledger {
+    node: TestNode,
+    http: Http,
+    folder: TempDir,
+}
+
+impl Ledger {
+    async fn start() -> anyhow::Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let ledger = Self {
+            node: TestNode::start(&folder.path().join("data"), &[]).await?,
+            http: Http::new(),
+            folder,
+        };
+        ledger.node.ready(&ledger.http).await?;
+
+        let delivery = json!({"mode": "pull", "ordering": "strict"});
+        ledger.post(201, "services/register", json!({"name": "ledger", "delivery": delivery})).await?;
+        Ok(ledger)
+    }
+
+    async fn post(&self, expected: u16, path: &str, body: Value) -> anyhow::Result<Value> {
+        let (status, body) = self.http.post(&format!("{}/api/v1/{path}", self.node.url), body).await?;
+        ensure!(status == expected, "{path}: {status} {body}");
+        Ok(body)
+    }
+
+    async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        Ok(self.http.get(&format!("{}/api/v1/{path}", self.node.url)).await?.1)
+    }
+
+    /// `DIR` stands for the folder of the test.
+    async fn run(&self, arguments: &str) -> anyhow::Result<String> {
+        let arguments = arguments.replace("DIR", &format!("'{}'", self.folder.path().display()));
+        shell(&format!("message-hub {arguments}"), &self.node.url).await
+    }
+
+    /// Sends a message, and returns the id of the next one that a consumer gets.
+    async fn send_and_receive(&self, message: Value) -> anyhow::Result<String> {
+        self.post(202, "messages", message).await?;
+        let batch = self.post(200, "services/ledger/receive", json!({"wait_seconds": 20})).await?;
+        Ok(batch["messages"][0]["id"].as_str().context("nothing was received")?.to_owned())
+    }
+
+    async fn dead_head(&self, message: Value) -> anyhow::Result<String> {
+        let id = self.send_and_receive(message).await?;
+        self.post(200, &format!("messages/{id}/nack"), json!({"attempt": 1, "reject": true})).await?;
+        Ok(id)
+    }
+}
+
+fn update(content: u32, field: &str, value: impl Into<Value>) -> Value {
+    let mut message = json!({
+        "sender_service": "bank", "target_service": "ledger", "message_type": "update", "ordering_key": "a", "content": content,
+    });
+    message[field] = value.into();
+    message
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrected_file_keeps_the_order_of_its_keys() -> anyhow::Result<()> {
+    let mut ledger = Ledger::start().await?;
+
+    for (priority, is_valid, expected) in [(99, false, json!([0])), (1, true, json!([0, 1, 2]))] {
+        let file = json!([
+            update(0, "priority", 1),
+            update(1, "priority", priority),
+            update(2, "priority", 1),
+            update(3, "ordering_key", "b")
+        ]);
+        std::fs::write(ledger.folder.path().join("updates.json"), file.to_string())?;
+        assert_eq!(ledger.run("messages send --file DIR/updates.json").await.is_ok(), is_valid);
+
+        for (key, expected) in [("a", expected), ("b", json!([3]))] {
+            let page = ledger.get(&format!("messages?target_service=ledger&ordering_key={key}")).await?;
+            let contents: Value = page["items"]
+                .as_array()
+                .context("no items")?
+                .iter()
+                .map(|item| item["content"].clone())
+                .collect();
+            assert_eq!(contents, expected);
+        }
+    }
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_correction_that_cannot_take_the_place_of_its_original_is_refused() -> anyhow::Result<()> {
+    let mut ledger = Ledger::start().await?;
+
+    let expiring = ledger.dead_head(update(0, "ttl_seconds", 8)).await?;
+    until("the advice is to discard it", async || {
+        let shown = ledger.get(&format!("messages/{expiring}")).await?;
+        ensure!(
+            shown["waiting_for"]["action"] == format!("message-hub dead-letters discard {expiring}"),
+            "{shown}"
+        );
+        Ok(())
+    })
+    .await?;
+    ledger.post(409, &format!("messages?replaces={expiring}"), update(0, "priority", 1)).await?;
+
+    let keyed = update(1, "idempotency_key", "one");
+    let dead = ledger.dead_head(keyed.clone()).await?;
+    ledger.post(409, &format!("messages?replaces={dead}"), keyed).await?;
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_correction_of_a_copy_keeps_its_topic() -> anyhow::Result<()> {
+    let mut ledger = Ledger::start().await?;
+    ledger.run("topics create accounts").await?;
+    ledger.run("topics subscribe accounts ledger").await?;
+    let dead = ledger.dead_head(update(0, "target_service", "accounts")).await?;
+
+    ledger.post(202, &format!("messages?replaces={dead}"), update(1, "priority", 1)).await?;
+
+    let received = ledger.post(200, "services/ledger/receive", json!({})).await?;
+    assert_eq!(received["messages"][0]["topic"], "accounts");
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manifest_without_mode_and_ordering_resets_them() -> anyhow::Result<()> {
+    let mut ledger = Ledger::start().await?;
+    std::fs::write(ledger.folder.path().join("hub.yaml"), "services: {ledger: {}}")?;
+
+    ledger.run("apply -f DIR/hub.yaml").await?;
+
+    let delivery = &ledger.get("services/ledger").await?["delivery"];
+    assert!(delivery["mode"] == "push" && delivery["ordering"] != "strict", "{delivery}");
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_and_a_recovery_shorten_a_lease_of_twelve_hours() -> anyhow::Result<()> {
+    for (repair, data, resume) in [
+        ("backup restore DIR/hub.backup", "restored", "cluster resume"),
+        ("cluster recover --accept-loss", "data", "transactions resume"),
+    ] {
+        let mut ledger = Ledger::start().await?;
+        let path = format!("messages/{}", ledger.send_and_receive(update(0, "priority", 1)).await?);
+        ledger.post(200, &format!("{path}/extend"), json!({"attempt": 1, "seconds": 43_200})).await?;
+        ledger.run("backup save DIR/hub.backup").await?;
+        ledger.node.stop().await;
+
+        ledger.run(&format!("{repair} --data DIR/{data}")).await?;
+        ledger.node = TestNode::start(&ledger.folder.path().join(data), &[]).await?;
+        ledger.node.ready(&ledger.http).await?;
+        ledger.run(resume).await?;
+
+        let until: Timestamp =
+            serde_json::from_value(ledger.get(&path).await?["waiting_for"]["until"].take())?;
+        assert!(
+            until < RealClock.now().plus(Duration::from_secs(60)),
+            "after {repair}, the lease lasts until {until}"
+        );
+        ledger.node.stop().await;
+    }
+    Ok(())
+}
