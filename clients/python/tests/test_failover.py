@@ -32,6 +32,10 @@ def test_each_node_gets_the_same_request_and_a_round_ends_with_the_longest_retry
     )
 
 
+def test_an_atomic_batch_for_a_full_backlog_is_retried():
+    assert start("a").on_response(problem(422, "HUB-1209", retry_after_ms=5000)) == 5
+
+
 def test_a_retry_after_beyond_the_timeout_fails_at_once():
     with pytest.raises(NotAcceptedError):
         start("a").on_response(problem(429, retry_after_ms=601_000))

@@ -4,7 +4,8 @@ from ._async_client import AsyncHub
 from ._batches import AsyncOutbox, Outbox, Transaction
 from ._calls import MessageOptions, ServiceSettings
 from ._client import Hub
-from ._database import Database, PostgresDatabase, SQLiteDatabase
+from ._database import Database
+from ._drivers import PostgresDatabase, SQLiteDatabase
 from ._errors import (
     HubError,
     NotAcceptedError,

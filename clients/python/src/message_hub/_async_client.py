@@ -35,7 +35,7 @@ class AsyncHub:
         self._config = Config.load(url, token, timeout, ca_file)
         self._transport = AsyncTransport(self._config)
         self._heartbeats = Heartbeats(self._config)
-        self._has_used_outbox = False
+        self._is_sender_checked = False
 
     async def send(
         self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]
@@ -109,12 +109,13 @@ class AsyncHub:
         stop: asyncio.Event | None = None,
     ) -> None:
         """Like `Hub.consume`. Cancelling its task shuts it down in the same way."""
-        consumer = Consumer(self._transport, self.service, receiver._handlers, concurrency, lease_seconds)
+        self._is_sender_checked |= receiver._database is not None
+        consumer = Consumer(self._config, self.service, receiver, concurrency, lease_seconds)
         await consumer.run(stop, shutdown_timeout)
 
     def outbox(self) -> AsyncOutbox:
         """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
-        is_first, self._has_used_outbox = not self._has_used_outbox, True
+        is_first, self._is_sender_checked = not self._is_sender_checked, True
         return AsyncOutbox(self.service, self._transport, check_sender=is_first)
 
     @asynccontextmanager

@@ -2,21 +2,26 @@
 
 import copy
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from typing_extensions import Self, Unpack
 
 from . import _calls
 from ._calls import Call, MessageOptions
+from ._commits import may_confirm
 from ._errors import NO_SERVICE, HubError, NotAcceptedError
+from ._runtime import in_thread
+from ._scope import open_scopes
 from ._transport import AsyncTransport, Transport
 from .types import DecidedView, ServiceView
 
 logger = logging.getLogger("message_hub")
 
+CHECK_PATH = "/outbox/check"
 # Only the local commit lies between the hold and the confirmation, so the hub can ask soon.
-_CHECK_BACK = {"check": {"path": "/outbox/check"}, "check_after_seconds": 10}
+CHECK_AFTER_SECONDS = 10
+_CHECK_BACK = {"check": {"path": CHECK_PATH}, "check_after_seconds": CHECK_AFTER_SECONDS}
 _UNCONFIRMED = "committed messages stay held until the hub's check-back: %s"
 
 
@@ -75,7 +80,7 @@ class Transaction(_Batch):
 
 
 class _HeldBatch(_Batch):
-    _ids: list[str] | None = None
+    _ids: Sequence[str] = ()
 
     def _sender_call(self) -> Call:
         return Call("GET", _calls.path("services", self._sender), timeout=3)
@@ -84,7 +89,11 @@ class _HeldBatch(_Batch):
         """Warns if no check-back can arrive. A token that may not read the registration leaves that open."""
         has_no_url = result.code == NO_SERVICE if isinstance(result, HubError) else not result["instances"]
         if has_no_url:
-            logger.warning("%s has no registered URL: after a crash, its messages stay held", self._sender)
+            logger.warning(
+                "%s has no registered URL: after a crash, its messages stay held"
+                " unless it consumes with Receiver(database=...)",
+                self._sender,
+            )
 
     def _hold_call(self) -> Call | None:
         self._require_open()
@@ -99,13 +108,17 @@ class _HeldBatch(_Batch):
         self._ids = [result["id"] for result in response["results"]]
         return list(self._ids)
 
-    def _confirm_calls(self, error: object) -> list[Call]:
+    def _close(self, error: object) -> bool:
+        """Returns whether there may be messages to confirm."""
         self._is_closed = True
         # After an error, the commit may still have happened. Only the check-back can tell.
         if error is not None or not self._messages:
-            return []
-        if self._ids is None:
+            return False
+        if not self._ids:
             raise RuntimeError("nothing was sent, even if you have committed: call `hold` before the commit")
+        return True
+
+    def _confirm_calls(self) -> list[Call]:
         return [Call("POST", _calls.path("messages", message_id, "confirm")) for message_id in self._ids]
 
 
@@ -123,18 +136,33 @@ class Outbox(_HeldBatch):
         return self._on_held(self._transport.run(call)) if call else []
 
     def __enter__(self) -> Self:
+        self._warn_without_check_backs()
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if not self._close(error_type):
+            return
+        if scopes := open_scopes():
+            scopes[0].after_commit.append(self._confirm_if_committed)
+        else:
+            self._confirm_if_committed()
+
+    def _warn_without_check_backs(self) -> None:
         if self._check_sender:
             try:
                 self._on_sender(self._transport.run(self._sender_call()))
             except HubError as error:
                 self._on_sender(error)
-        return self
 
-    def __exit__(self, error_type: object, *_: object) -> None:
+    def _confirm_if_committed(self) -> None:
+        if may_confirm(self._ids[0]):
+            self._confirm()
+
+    def _confirm(self) -> None:
         try:
-            for call in self._confirm_calls(error_type):
+            for call in self._confirm_calls():
                 self._transport.run(call)
-        except HubError as error:
+        except Exception as error:
             logger.warning(_UNCONFIRMED, error)
 
 
@@ -160,8 +188,10 @@ class AsyncOutbox(_HeldBatch):
         return self
 
     async def __aexit__(self, error_type: object, *_: object) -> None:
+        if not self._close(error_type) or not await in_thread(lambda: may_confirm(self._ids[0])):
+            return
         try:
-            for call in self._confirm_calls(error_type):
+            for call in self._confirm_calls():
                 await self._transport.run(call)
-        except HubError as error:
+        except Exception as error:
             logger.warning(_UNCONFIRMED, error)

@@ -10,6 +10,8 @@ from typing import Any, TypedDict
 from urllib.parse import quote, urlsplit
 
 from ._errors import ReplyError, ReplyTimeoutError
+from ._json import loads
+from ._outcome import DROPPED_REPLY
 from .types import (
     BreakerInput,
     DeliveryInput,
@@ -22,7 +24,8 @@ from .types import (
     TransactionsInput,
 )
 
-_MAX_WAIT = 60
+# Proxies cut a silent connection, often after 30 or 60 seconds.
+_MAX_WAIT = 25
 # Time for the hub to store a request, before it begins to wait for the reply.
 _ACCEPT_TIME = 3
 
@@ -196,9 +199,10 @@ class ReplyWait:
         if status != "delivered":
             cause = reply.get("body") or self.outcome.get("error_message", "no attempt succeeded")
             raise ReplyError(f"the request ended as {status}: {cause}", self.outcome)
-        if "body" not in reply:
+        # A hub before 0.4 passes on what the consumer has recorded for a dropped reply.
+        if "body" not in reply or reply["body"] == loads(DROPPED_REPLY):
             raise ReplyError(
-                "the request was delivered, but its reply was cut off or over 64 KiB", self.outcome
+                "the request was delivered, but its reply was cut off, not JSON, or over 64 KiB", self.outcome
             )
         return None if reply["body"] == "" else reply["body"]
 

@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager
+from contextlib import contextmanager
 from typing import Any
 
 from typing_extensions import Self, Unpack
@@ -16,12 +16,12 @@ from ._consumer import Consumer
 from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
-from ._transport import AsyncTransport, Transport
+from ._transport import Transport
 from .types import RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
 
 
 class Hub:
-    """A client that acts as `service`. Threads can share it.
+    """A client that acts as `service`. Threads and forked processes can share it.
 
     `url`, `token` and `ca_file` default to MESSAGE_HUB_URL, MESSAGE_HUB_TOKEN and MESSAGE_HUB_CA_FILE.
     Each call fails over between the nodes, and retries for `timeout` seconds.
@@ -40,7 +40,7 @@ class Hub:
         self._config = Config.load(url, token, timeout, ca_file)
         self._transport = Transport(self._config)
         self._heartbeats = Heartbeats(self._config)
-        self._has_used_outbox = False
+        self._is_sender_checked = False
 
     def send(self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]) -> str:
         """Sends a message to a service. Returns its id once it is durable."""
@@ -116,17 +116,13 @@ class Hub:
         Without `stop`, it ends on SIGTERM or Ctrl-C. Running handlers then get `shutdown_timeout` seconds,
         and the messages of those that need longer go back to the hub.
         """
-
-        async def run() -> None:
-            async with aclosing(AsyncTransport(self._config)) as transport:
-                consumer = Consumer(transport, self.service, receiver._handlers, concurrency, lease_seconds)
-                await consumer.run(stop, shutdown_timeout)
-
-        asyncio.run(run())
+        self._is_sender_checked |= receiver._database is not None
+        consumer = Consumer(self._config, self.service, receiver, concurrency, lease_seconds)
+        asyncio.run(consumer.run(stop, shutdown_timeout))
 
     def outbox(self) -> Outbox:
         """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
-        is_first, self._has_used_outbox = not self._has_used_outbox, True
+        is_first, self._is_sender_checked = not self._is_sender_checked, True
         return Outbox(self.service, self._transport, check_sender=is_first)
 
     @contextmanager

@@ -20,6 +20,10 @@ def clean(value: str) -> str:
     return value.strip(_PADDING)
 
 
+class TokenError(Exception):
+    """The token function has failed. Its own error is the cause."""
+
+
 @dataclass
 class Config:
     urls: list[str]
@@ -45,16 +49,25 @@ class Config:
         )
 
     def authorization(self) -> dict[str, str]:
-        token = clean(self.token() if callable(self.token) else self.token).removeprefix("Bearer ")
-        if not re.fullmatch(r"[!-~]*", token):
-            raise ValueError("the token has a space, a line break or a non-ASCII character: copy it again")
-        return {"Authorization": f"Bearer {token}"} if token else {}
+        if not callable(self.token):
+            return _bearer(self.token)
+        try:
+            return _bearer(self.token())
+        except Exception as error:
+            raise TokenError(f"the token function failed: {error}") from error
 
     def ssl_context(self) -> ssl.SSLContext:
         context = httpx.create_ssl_context()
         if self.ca_file:
             context.load_verify_locations(Path(self.ca_file).expanduser().resolve(strict=True))
         return context
+
+
+def _bearer(token: str) -> dict[str, str]:
+    token = clean(token).removeprefix("Bearer ")
+    if not re.fullmatch(r"[!-~]*", token):
+        raise ValueError("the token has a space, a line break or a non-ASCII character: copy it again")
+    return {"Authorization": f"Bearer {token}"} if token else {}
 
 
 def _base_url(text: str) -> str:

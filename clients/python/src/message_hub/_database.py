@@ -1,19 +1,20 @@
 """The SDK's tables in the service's own database: handled and held messages, branches and saga steps."""
 
 import inspect
-import json
-import os
-import sqlite3
+import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta, timezone
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from ._batches import Outbox
-from ._message import Message, encode_reply, raise_if_error
+from ._json import loads
+from ._message import Message, Reject
+from ._outcome import encode_reply, require_done
 from ._saga_steps import run_step
+from ._scope import Scope, enclosing_scope
 
 if TYPE_CHECKING:
     from ._client import Hub
@@ -23,20 +24,20 @@ class _Connection(Protocol):
     def execute(self, sql: Any, parameters: Any, /) -> Any: ...
 
 
-class _PostgresConnection(_Connection, Protocol):
-    def transaction(self) -> AbstractContextManager[object]: ...
-
-
 ConnectionT = TypeVar("ConnectionT", bound=_Connection)
-PostgresConnectionT = TypeVar("PostgresConnectionT", bound=_PostgresConnection)
 
-_TABLES = {
+TABLES = {
     "hub_inbox": "message_id TEXT PRIMARY KEY, reply TEXT",
     "hub_outbox": "message_id TEXT PRIMARY KEY, state TEXT NOT NULL DEFAULT 'committed'",
     "hub_branch": "tx_id TEXT, branch_id TEXT, state TEXT NOT NULL, epoch BIGINT NOT NULL,"
     " deadline TEXT NOT NULL, metadata TEXT NOT NULL, reason TEXT, PRIMARY KEY (tx_id, branch_id)",
     "hub_saga_step": "saga_id TEXT, step TEXT, state TEXT NOT NULL, reply TEXT, PRIMARY KEY (saga_id, step)",
 }
+
+_COMMITTED_EARLY = (
+    "an earlier attempt committed by itself, and did not finish: check its work, and delete its row in"
+    " hub_inbox before a replay"
+)
 
 
 def require_sync(function: Callable[..., object]) -> None:
@@ -51,16 +52,22 @@ class Database(ABC, Generic[ConnectionT]):
 
     @abstractmethod
     def transaction(self) -> AbstractContextManager[ConnectionT]:
-        """Commits when the block ends. An exception rolls it back."""
+        """Commits when the block ends. An exception rolls it back. A nested block joins the outer one."""
 
     @contextmanager
     def outbox(self, hub: "Hub") -> Iterator[tuple[ConnectionT, Outbox]]:
         """A transaction with messages that are delivered if, and only if, it commits."""
-        with hub.outbox() as outbox, self.transaction() as connection:
+        outbox = hub.outbox()
+        outbox._warn_without_check_backs()
+        outer = enclosing_scope(self)
+        with self.transaction() as connection:
             yield connection, outbox
-            for message_id in outbox.hold():
-                # Fails if a check-back came first, and has dropped the message.
-                self._query(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", message_id)
+            if outer:
+                self._hold_at_commit(outer, outbox)
+            else:
+                self._hold(connection, outbox)
+        if not outer:
+            outbox._confirm()
 
     def once(self, handler: Callable[[Message, ConnectionT], object]) -> Callable[[Message], Any]:
         """Runs a handler in one transaction with the record of its message. A repeat gets the first reply.
@@ -76,7 +83,7 @@ class Database(ABC, Generic[ConnectionT]):
                     query = partial(self._query, connection)
                     result = run_step(query, message, message.saga, lambda one: handler(one, connection))
                 # Only now, because a refusal must be committed, too.
-                raise_if_error(result)
+                require_done(result)
                 return result
 
             with self.transaction() as connection:
@@ -84,15 +91,18 @@ class Database(ABC, Generic[ConnectionT]):
                 [(reply,)] = self._query(
                     connection,
                     "INSERT INTO hub_inbox (message_id) VALUES (?)"
-                    " ON CONFLICT (message_id) DO UPDATE SET reply = hub_inbox.reply RETURNING reply",
+                    " ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '')"
+                    " RETURNING reply",
                     message.id,
                 )
+                if reply == "":
+                    raise Reject(_COMMITTED_EARLY)
                 if reply is None:
-                    reply = encode_reply(handler(message, connection))
+                    reply = encode_reply(message, handler(message, connection))
                     self._query(
                         connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", reply, message.id
                     )
-            return json.loads(reply)
+            return loads(reply)
 
         return run
 
@@ -107,6 +117,30 @@ class Database(ABC, Generic[ConnectionT]):
                 connection, "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'", cutoff
             )
 
+    def _hold(self, connection: ConnectionT, outbox: Outbox) -> None:
+        for message_id in outbox.hold():
+            # Fails if a check-back came first, and has dropped the message.
+            self._query(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", message_id)
+
+    def _hold_at_commit(self, scope: Scope, outbox: Outbox) -> None:
+        # The row is gone by then if any savepoint around the outbox is rolled back.
+        marker = str(uuid.uuid4())
+        self._query(scope.connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", marker)
+
+        def hold() -> None:
+            if self._query(
+                scope.connection, "DELETE FROM hub_outbox WHERE message_id = ? RETURNING 1", marker
+            ):
+                self._hold(scope.connection, outbox)
+                scope.after_commit.append(outbox._confirm)
+
+        scope.before_commit.append(hold)
+
+    def _has_committed(self, message_id: str) -> bool:
+        sql = "SELECT 1 FROM hub_outbox WHERE message_id = ? AND state = 'committed'"
+        with self.transaction() as connection:
+            return bool(self._query(connection, sql, message_id))
+
     def _outbox_state(self, message_id: str) -> str:
         """`committed` or `aborted`. The row for `aborted` keeps a slow transaction from committing later."""
         with self.transaction() as connection:
@@ -120,48 +154,14 @@ class Database(ABC, Generic[ConnectionT]):
 
     def _create_table(self, connection: ConnectionT, name: str) -> None:
         updated_at = "updated_at TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP"
-        self._query(connection, f"CREATE TABLE IF NOT EXISTS {name} ({updated_at}, {_TABLES[name]})")
+        self._query(connection, f"CREATE TABLE IF NOT EXISTS {name} ({updated_at}, {TABLES[name]})")
 
     def _query(self, connection: ConnectionT, sql: str, *parameters: object) -> list[tuple[Any, ...]]:
         cursor = connection.execute(sql.replace("?", self._placeholder), parameters)
         rows = cursor.fetchall() if cursor.description else []
-        return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
+        return [tuple(map(_as_text, row.values() if isinstance(row, Mapping) else row)) for row in rows]
 
 
-class SQLiteDatabase(Database[sqlite3.Connection]):
-    """A file of SQLite 3.35 or newer. Each transaction has its own connection."""
-
-    def __init__(self, path: str | os.PathLike[str]) -> None:
-        if path in ("", ":memory:"):
-            raise ValueError("SQLiteDatabase needs a file, because each transaction has its own connection")
-        self._path = path
-        with self.transaction() as connection:
-            for name in _TABLES:
-                self._create_table(connection, name)
-
-    @contextmanager
-    def transaction(self) -> Iterator[sqlite3.Connection]:
-        with closing(sqlite3.connect(self._path, timeout=30)) as connection, connection:
-            connection.execute("PRAGMA foreign_keys = ON")
-            connection.execute("BEGIN IMMEDIATE")
-            yield connection
-
-
-class PostgresDatabase(Database[PostgresConnectionT]):
-    """PostgreSQL through psycopg 3. `connect` is `pool.connection`, or `lambda: psycopg.connect(url)`."""
-
-    _placeholder = "%s"
-
-    def __init__(self, connect: Callable[[], AbstractContextManager[PostgresConnectionT]]) -> None:
-        self._connect = connect
-        with self.transaction() as connection:
-            # Replicas start at the same time, and their role may lack the right to create tables.
-            self._query(connection, "SELECT pg_advisory_xact_lock(hashtext('message_hub_tables'))")
-            for name in _TABLES:
-                if self._query(connection, "SELECT 1 WHERE to_regclass(?) IS NULL", name):
-                    self._create_table(connection, name)
-
-    @contextmanager
-    def transaction(self) -> Iterator[PostgresConnectionT]:
-        with self._connect() as connection, connection.transaction():
-            yield connection
+def _as_text(value: object) -> object:
+    """psycopg returns the text of an SQL_ASCII database as bytes."""
+    return value.decode() if isinstance(value, bytes) else value

@@ -9,17 +9,16 @@ from urllib.parse import quote
 import httpx
 
 from ._calls import Call
-from ._config import Config
+from ._config import Config, TokenError
 from ._errors import (
     KEY_IN_PROGRESS,
     ROLLED_BACK,
-    HubError,
     NotAcceptedError,
     RolledBackError,
     UnknownOutcomeError,
     describe,
 )
-from ._json import dumps
+from ._json import dumps, loads
 
 logger = logging.getLogger("message_hub")
 
@@ -44,23 +43,25 @@ class Failover:
         self._deadline = time.monotonic() + timeout
         # A node that hangs must leave time for the others.
         self._attempt_timeout = call.wait + min(timeout, config.timeout) / len(config.urls)
-        self._node = config.preferred
+        self.node = config.preferred
         self._failures = 0
         self._backoff = _INITIAL_BACKOFF
         self._retry_after = 0.0
         self._may_have_succeeded = False
         self._problem: dict[str, Any] = {}
+        self._token_error: BaseException | None = None
         self.result: Any = None
 
     def request(self) -> httpx.Request:
         """The next attempt."""
-        key = quote(self._call.key, safe=";/?:@&=+$,!*'()#")
+        self._token_error = None
+        key = quote(str(self._call.key), safe=";/?:@&=+$,!*'()#")
         headers = {**self._config.authorization(), "Idempotency-Key": key, "User-Agent": "message-hub-python"}
         if self._body is not None:
             headers["Content-Type"] = "application/json"
         seconds = max(min(self._attempt_timeout, self._deadline - time.monotonic()), _MIN_ATTEMPT_TIME)
         timeout = httpx.Timeout(seconds, connect=min(seconds, _CONNECT_TIMEOUT))
-        url = f"{self._config.urls[self._node]}/api/v1{self._call.path}"
+        url = f"{self._config.urls[self.node]}/api/v1{self._call.path}"
         return httpx.Request(
             self._call.method,
             url,
@@ -73,7 +74,7 @@ class Failover:
         """Like `on_error`, but returns `None` once `result` is set."""
         status = response.status_code
         try:
-            body = response.json()
+            body = loads(response.content)
         except ValueError:
             body = None
         if status == 204 or (response.is_success and isinstance(body, dict)):
@@ -81,7 +82,7 @@ class Failover:
             return None
 
         is_from_hub = isinstance(body, dict) and str(body.get("code")).startswith("HUB-")
-        detail = f"{self._config.urls[self._node]} responded with {status}, but not like a Message Hub"
+        detail = f"{self._config.urls[self.node]} responded with {status}, but not like a Message Hub"
         self._problem = body if is_from_hub else {"status": status, "detail": detail}
         is_unknown = (
             self._problem.get("outcome") == "unknown"
@@ -99,14 +100,19 @@ class Failover:
         self._retry_after = max(self._retry_after, milliseconds / 1000)
         return self._next_delay()
 
-    def on_error(self, error: httpx.RequestError) -> float:
+    def on_error(self, error: httpx.RequestError | TokenError) -> float:
         """Returns the delay before the next attempt. Raises if the call has failed."""
+        if isinstance(error, TokenError):
+            self._token_error = error.__cause__
+            self._problem = {"detail": str(error)}
+            return self._next_delay()
+
         self._may_have_succeeded |= not isinstance(error, _NOT_SENT)
         # What another node has said tells more.
         if "code" not in self._problem:
             cause = str(error) or type(error).__name__
             self._problem = {
-                "detail": f"no response from {self._config.urls[self._node]}: {cause}",
+                "detail": f"no response from {self._config.urls[self.node]}: {cause}",
                 "cure": _UNTRUSTED if "CERTIFICATE_VERIFY_FAILED" in cause else _UNREACHABLE,
             }
         return self._next_delay()
@@ -114,7 +120,7 @@ class Failover:
     def _next_delay(self) -> float:
         nodes = len(self._config.urls)
         self._failures += 1
-        self._node = self._config.preferred = (self._node + 1) % nodes
+        self.node = self._config.preferred = (self.node + 1) % nodes
         delay = 0.0
         if self._failures % nodes == 0:
             delay = max(self._retry_after, self._backoff * random.uniform(0.5, 1))
@@ -127,11 +133,11 @@ class Failover:
             logger.warning("%s; retrying for up to %.0f s", self._problem["detail"], left)
         return delay
 
-    def _error(self) -> HubError:
+    def _error(self) -> BaseException:
         text = describe(self._problem)
         if self._problem.get("code") == ROLLED_BACK:
             return RolledBackError(text, self._problem)
         # A refusal says nothing about an earlier attempt: the token may have expired in between.
         if self._may_have_succeeded and self._call.method != "GET":
             return UnknownOutcomeError(f"the outcome is unknown: {text}", self._problem, self._call.key)
-        return NotAcceptedError(text, self._problem)
+        return self._token_error or NotAcceptedError(text, self._problem)

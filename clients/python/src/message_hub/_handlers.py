@@ -1,33 +1,38 @@
 """Finds the handler of a message and runs it, unless the message is a repeat."""
 
 import asyncio
-import contextvars
 import inspect
 import logging
 import re
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any
 
+from ._attempt import Attempt, current_attempt
 from ._inbox import Inbox
-from ._message import Message, Reject, Retry, encode_reply
+from ._message import Message, Reject, Retry
+from ._outcome import encode_reply
+from ._runtime import PerProcess, background_loop, in_thread, submit
 
 logger = logging.getLogger("message_hub")
 
 Handler = Callable[[Message], Any]
+# The reply as JSON, or what the handler raised. As an exception, a SystemExit would end the event loop.
+Result = str | BaseException
 
 # The type of the messages that `message-hub services test` sends.
 _TEST_TYPE = "hub.test"
 
 
 class Handlers:
-    def __init__(self, inbox: Inbox) -> None:
+    def __init__(self, inbox: Inbox, timeout: float | None) -> None:
+        if timeout is not None and not timeout > 0:
+            raise ValueError("handler_timeout must be more than 0 seconds")
+        self._timeout = timeout
         self._inbox = inbox
         self._by_pattern: dict[str, Handler] = {}
-        self._running: set[str] = set()
-        self._lock = threading.Lock()
+        self._running: PerProcess[dict[str, Attempt]] = PerProcess(dict)
 
     def __len__(self) -> int:
         return len(self._by_pattern)
@@ -37,28 +42,56 @@ class Handlers:
             raise ValueError(f"{pattern!r} has a handler already")
         self._by_pattern[pattern] = handler
 
-    def run(self, message: Message) -> str:
-        """Runs the handler in this thread. Returns its reply as JSON."""
-        handler = self._find(message.type)
-        with self._exclusive(message):
-            reply = self._recall(message)
-            if reply is None:
-                result = handler(message)
-                reply = encode_reply(asyncio.run(result) if inspect.iscoroutine(result) else result)
-                self._record(message, reply)
-            return reply
+    def run(self, message: Message) -> Result:
+        """Runs the handler in this thread, or an async one in the background loop."""
+        attempt = Attempt(message.id, message.attempt, self._timeout)
+        return self._run(self._find(message.type), message, attempt, None)
 
-    async def run_async(self, message: Message) -> str:
-        """Runs an async handler in this event loop, and any other in a thread."""
+    def start(self, message: Message, loop: asyncio.AbstractEventLoop) -> tuple[Attempt, Future[Result]]:
+        """Starts an async handler in `loop`, and any other in a thread. It can outlast its attempt."""
+        attempt = Attempt(message.id, message.attempt, self._timeout)
         handler = self._find(message.type)
-        if not inspect.iscoroutinefunction(handler):
-            return await _in_daemon_thread(lambda: self.run(message))
-        with self._exclusive(message):
-            reply = await asyncio.to_thread(self._recall, message)
-            if reply is None:
-                reply = encode_reply(await handler(message))
-                await asyncio.to_thread(self._record, message, reply)
-            return reply
+        if inspect.iscoroutinefunction(handler):
+            return attempt, asyncio.run_coroutine_threadsafe(self._run_async(handler, message, attempt), loop)
+        return attempt, submit(lambda: self._run(handler, message, attempt, loop))
+
+    def _run(
+        self, handler: Handler, message: Message, attempt: Attempt, loop: asyncio.AbstractEventLoop | None
+    ) -> Result:
+        try:
+            with self._exclusive(message, attempt):
+                if (reply := self._recall(message)) is not None:
+                    return reply
+
+                result = handler(message)
+                if inspect.iscoroutine(result):
+                    supervised = _supervise(result, attempt)
+                    result = asyncio.run_coroutine_threadsafe(
+                        supervised, loop or background_loop.get()
+                    ).result()
+
+                reply = encode_reply(message, attempt.interruption or result)
+                self._record(message, reply)
+                return reply
+        except BaseException as error:
+            return error
+
+    async def _run_async(self, handler: Handler, message: Message, attempt: Attempt) -> Result:
+        try:
+            with self._exclusive(message, attempt):
+                if (recalled := await in_thread(lambda: self._recall(message))) is not None:
+                    return recalled
+
+                attempt.raise_if_aborted()
+                result = await _supervise(handler(message), attempt)
+                if isinstance(result, BaseException):
+                    return result
+
+                reply = encode_reply(message, attempt.interruption or result)
+                await in_thread(lambda: self._record(message, reply))
+                return reply
+        except Exception as error:
+            return error
 
     def _find(self, message_type: str) -> Handler:
         if message_type in self._by_pattern:
@@ -69,18 +102,21 @@ class Handlers:
             if re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), message_type):
                 return handler
         logger.warning("no handler for the type %r: the message is rejected", message_type)
-        raise Reject(f"no handler for the type {message_type}")
+        return lambda _: Reject(f"no handler for the type {message_type}")
 
     @contextmanager
-    def _exclusive(self, message: Message) -> Iterator[None]:
-        with self._lock:
-            if message.id in self._running:
-                raise Retry("an earlier attempt is still running")
-            self._running.add(message.id)
+    def _exclusive(self, message: Message, attempt: Attempt) -> Iterator[None]:
+        running = self._running.get()
+        if running.setdefault(message.id, attempt) is not attempt:
+            raise Retry("an earlier attempt is still running")
+
+        token = current_attempt.set(attempt)
         try:
             yield
         finally:
-            self._running.remove(message.id)
+            del running[message.id]
+            current_attempt.reset(token)
+            attempt.end()
 
     def _recall(self, message: Message) -> str | None:
         reply = self._inbox.get(message.id)
@@ -94,21 +130,19 @@ class Handlers:
             logger.exception("the inbox did not record the message %s", message.id)
 
 
-async def _in_daemon_thread(function: Callable[[], str]) -> str:
-    """Like `asyncio.to_thread`, whose pool would limit the concurrency, and keep the process from exiting."""
-    future: Future[str] = Future()
-    future.set_running_or_notify_cancel()
+async def _supervise(work: Awaitable[object], attempt: Attempt) -> object:
+    """Runs an async handler as a task. Once that is cancelled, its result does not count."""
+    attempt.is_async = True
+    task = asyncio.create_task(_capture(work))
+    try:
+        return await attempt.wait_for(task)
+    finally:
+        if task.cancel():
+            await asyncio.wait([task])
 
-    def run() -> None:
-        try:
-            future.set_result(function())
-        except StopIteration as error:
-            # An asyncio future refuses this one, and would then never complete.
-            future.set_exception(
-                RuntimeError("the handler raised StopIteration").with_traceback(error.__traceback__)
-            )
-        except BaseException as error:
-            future.set_exception(error)
 
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
-    return await asyncio.wrap_future(future)
+async def _capture(work: Awaitable[object]) -> object:
+    try:
+        return await work
+    except (Exception, SystemExit, asyncio.CancelledError) as error:
+        return error

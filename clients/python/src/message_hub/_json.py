@@ -1,10 +1,28 @@
-"""JSON as the SDK writes it."""
+"""JSON as the SDK reads and writes it."""
 
+import inspect
 import json
 from datetime import date
 from decimal import Decimal
+from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
+
+
+class NotAwaitedError(TypeError):
+    """A value stands for work that has not run, or not to its end."""
+
+
+def loads(text: str | bytes) -> Any:
+    """An integer with more digits than Python converts becomes a `Decimal`."""
+    return json.loads(text, parse_int=_parse_int)
+
+
+def _parse_int(digits: str) -> int | Decimal:
+    try:
+        return int(digits)
+    except ValueError:
+        return Decimal(digits)
 
 
 def dumps(value: object) -> str:
@@ -19,4 +37,6 @@ def _encode(value: object) -> str:
         return str(value)
     if isinstance(value, date):
         return value.isoformat()
+    if inspect.iscoroutine(value):
+        raise NotAwaitedError(f"{value.__qualname__} was called, but not awaited")
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")

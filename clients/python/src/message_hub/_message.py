@@ -1,11 +1,12 @@
 """A message as its handler sees it, and what a handler can answer."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from ._json import dumps
+from ._attempt import AbortedError, attempts
 
 
 @dataclass(frozen=True)
@@ -44,13 +45,33 @@ class Message:
     saga: SagaContext | None = None
     schedule: ScheduleRun | None = None
 
+    def raise_if_aborted(self) -> None:
+        """Stops a long handler that has timed out, was cut off by a shutdown, or has lost its lease."""
+        if attempt := attempts.get((self.id, self.attempt)):
+            if attempt.is_lease_lost:
+                attempt.abort(AbortedError("the lease is lost"))
+            attempt.raise_if_aborted()
+
 
 class Retry(Exception):
-    """Raise it to get the message again: in `after` seconds, or after the service's backoff."""
+    """Raise it to get the message again: in `after` seconds, or after the service's backoff.
 
-    def __init__(self, reason: str = "the handler asked for a retry", *, after: float | None = None) -> None:
+    `Retry(60)` is short for `Retry(after=60)`.
+    """
+
+    _DEFAULT_REASON = "the handler asked for a retry"
+
+    def __init__(
+        self, reason: str | float | timedelta = _DEFAULT_REASON, *, after: float | timedelta | None = None
+    ) -> None:
+        if after is None and isinstance(reason, int | float | timedelta):
+            after = reason
+            reason = self._DEFAULT_REASON
         super().__init__(reason)
-        self.after = after
+
+        self.after = after.total_seconds() if isinstance(after, timedelta) else after
+        if self.after is not None and math.isnan(self.after):
+            raise ValueError("after must be a number of seconds")
 
 
 class Reject(Exception):
@@ -79,17 +100,3 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
 def _parse_time(text: str) -> datetime:
     # Python 3.10 does not read the Z.
     return datetime.fromisoformat(text.replace("Z", "+00:00"))
-
-
-NO_REPLY = "null"
-
-
-def raise_if_error(result: object) -> None:
-    """A handler may return `Retry` or `Reject` instead of raising it."""
-    if isinstance(result, Exception):
-        raise result
-
-
-def encode_reply(result: object) -> str:
-    raise_if_error(result)
-    return dumps(result)

@@ -12,7 +12,8 @@ from ._database import ConnectionT, Database, require_sync
 from ._errors import HubError
 from ._http import Response
 from ._json import dumps
-from ._message import Reject, Retry, raise_if_error
+from ._message import Reject, Retry
+from ._outcome import require_done
 
 if TYPE_CHECKING:
     from ._client import Hub
@@ -133,7 +134,7 @@ class Participant(Generic[ConnectionT]):
                 query(connection, f"DELETE FROM hub_branch {_ROW}", *key)
                 return _UNKNOWN
             case "prepared", "commit" | "abort":
-                raise_if_error(self._steps[call.phase](branch, connection))
+                require_done(self._steps[call.phase](branch, connection))
                 state = "committed" if call.phase == "commit" else "aborted"
         query(
             connection,
@@ -152,7 +153,7 @@ class Participant(Generic[ConnectionT]):
         self._database._query(connection, "SAVEPOINT hub_prepare")
         try:
             result = self._steps["prepare"](branch, connection)
-            raise_if_error(Reject("prepare returned False") if result is False else result)
+            require_done(Reject("prepare returned False") if result is False else result)
         except Reject as rejection:
             self._database._query(connection, "ROLLBACK TO SAVEPOINT hub_prepare")
             return "aborted", str(rejection)

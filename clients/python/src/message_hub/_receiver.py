@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
@@ -10,10 +9,11 @@ from typing import Any, TypeVar
 from standardwebhooks import WebhookVerificationError
 
 from ._database import Database
-from ._handlers import Handler, Handlers
+from ._handlers import Handler, Handlers, Result
 from ._http import AsgiApp, Response, WsgiApp, asgi_app, wsgi_app
 from ._inbox import Inbox, MemoryInbox
-from ._message import NO_REPLY, Message, Reject, Retry
+from ._message import Message
+from ._outcome import DROPPED_REPLY, NO_REPLY, classify
 from ._participant import BranchCall, Participant
 from ._webhooks import CheckBack, Verifier
 
@@ -27,6 +27,7 @@ class Receiver:
 
     `secret` verifies the hub's calls; give several during a rotation. `inbox` drops repeats.
     `database` answers check-backs about an outbox, and `participant` the calls of transactions.
+    After `handler_timeout` seconds, a handler has failed, and its message is retried.
     """
 
     def __init__(
@@ -36,9 +37,10 @@ class Receiver:
         inbox: Inbox | None = None,
         database: Database[Any] | None = None,
         participant: Participant[Any] | None = None,
+        handler_timeout: float | None = None,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else secret or []
-        self._handlers = Handlers(MemoryInbox() if inbox is None else inbox)
+        self._handlers = Handlers(MemoryInbox() if inbox is None else inbox, handler_timeout)
         self._database = database
         self._participant = participant
 
@@ -65,7 +67,7 @@ class Receiver:
         try:
             call = verifier.read(headers, body)
             if isinstance(call, Message):
-                return _delivered(self._handlers.run(call))
+                return _respond(call.id, self._handlers.run(call))
             return self._answer(call)
         except Exception as error:
             return _failed(error, headers)
@@ -74,7 +76,8 @@ class Receiver:
         try:
             call = verifier.read(headers, body)
             if isinstance(call, Message):
-                return _delivered(await self._handlers.run_async(call))
+                attempt, ended = self._handlers.start(call, asyncio.get_running_loop())
+                return _respond(call.id, await attempt.wait_for(asyncio.wrap_future(ended)))
             return await asyncio.to_thread(self._answer, call)
         except Exception as error:
             return _failed(error, headers)
@@ -89,23 +92,26 @@ class Receiver:
         return self._participant._answer(call)
 
 
-def _delivered(reply: str) -> Response:
-    return Response(204) if reply == NO_REPLY else Response(200, reply.encode())
+def _respond(call_id: str, result: Result) -> Response:
+    if result == NO_REPLY:
+        return Response(204)
+    if result == DROPPED_REPLY:
+        # For a body that is not UTF-8, the hub tells a waiting caller that the reply is missing.
+        return Response(200, b"\xff")
+    if isinstance(result, str):
+        return Response(200, result.encode())
+    if isinstance(result, KeyboardInterrupt):
+        raise result
+
+    failure = classify(call_id, result)
+    if failure.delay:
+        return Response.error(429, failure.reason, failure.delay)
+    # Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
+    return Response.error({"rejected": 422, "retry": 409, "error": 500}[failure.kind], failure.reason)
 
 
 def _failed(error: Exception, headers: dict[str, str]) -> Response:
     if isinstance(error, WebhookVerificationError):
         logger.warning("refused a call (%s): is `secret` the service's signing secret?", error)
         return Response.error(401, str(error))
-    if isinstance(error, Reject):
-        return Response.error(422, str(error))
-    if isinstance(error, Retry):
-        # Unlike a 5xx, neither status counts against the circuit breaker.
-        return (
-            Response.error(429, str(error), math.ceil(error.after))
-            if error.after
-            else Response.error(409, str(error))
-        )
-    logger.error("the call %s failed", headers.get("webhook-id"), exc_info=error)
-    # The sender can read the response, so the details stay in the log.
-    return Response.error(500, f"the handler raised {type(error).__name__}")
+    return _respond(headers.get("webhook-id", ""), error)

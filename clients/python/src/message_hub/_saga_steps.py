@@ -1,11 +1,13 @@
 """A participant of sagas: the state table of its steps."""
 
-import json
+import math
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from ._message import Message, Reject, SagaContext, encode_reply, raise_if_error
+from ._json import loads
+from ._message import Message, Reject, SagaContext
+from ._outcome import encode_reply, require_done
 
 Query = Callable[..., list[tuple[Any, ...]]]
 
@@ -30,15 +32,15 @@ def run_step(
             state = "compensated"
         case "done", "compensation":
             # The hub lacks this reply if the action's response was lost.
-            replies = saga.replies | {saga.step: json.loads(reply)}
-            raise_if_error(handler(replace(message, saga=replace(saga, replies=replies))))
+            replies = saga.replies | {saga.step: loads(reply)}
+            require_done(handler(replace(message, saga=replace(saga, replies=replies))))
             state = "compensated"
     query("UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?", state, reply, *key)
 
     if saga.phase == "compensation":
         return None
     if state == "done":
-        return json.loads(reply)
+        return loads(reply)
     return Reject(reply if state == "refused" else "the step is compensated already")
 
 
@@ -46,7 +48,8 @@ def _act(query: Query, message: Message, handler: Callable[[Message], object]) -
     """`done` and the reply, or `refused` and the reason."""
     query("SAVEPOINT hub_action")
     try:
-        return "done", encode_reply(handler(message))
+        # The compensation gets even a reply that is too long for the hub.
+        return "done", encode_reply(message, handler(message), max_bytes=math.inf)
     except Reject as rejection:
         query("ROLLBACK TO SAVEPOINT hub_action")
         return "refused", str(rejection)

@@ -1,6 +1,5 @@
 """Verifies and reads the calls that the hub makes to a service. No I/O."""
 
-import json
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from urllib.parse import unquote
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from ._config import clean
+from ._json import loads
 from ._message import Message, from_envelope
 from ._participant import Branch, BranchCall
 
@@ -38,10 +38,10 @@ class Verifier:
         self._verify(headers, body)
         signed_id = headers["webhook-id"]
         if ":" in signed_id:
-            return _branch_call(signed_id, headers, json.loads(body or "{}"))
+            return _branch_call(signed_id, headers, loads(body or "{}"))
         if not body:
             return CheckBack(signed_id)
-        envelope = json.loads(body)
+        envelope = loads(body)
         if "hub-signature" in headers:
             lines = [f"{name}:{headers[name]}\n" for name in sorted(headers) if name.startswith("ce-")]
             self._verify(headers | {"webhook-signature": headers["hub-signature"]}, "".join(lines).encode())
@@ -76,7 +76,7 @@ def _cloud_event(headers: dict[str, str], content: object) -> dict[str, Any]:
         "message_type": event["type"],
         "content": content,
         "sender_service": event["source"],
-        "metadata": json.loads(event.get("metadata", "{}")),
+        "metadata": loads(event.get("metadata", "{}")),
         "created_at": event["time"],
         "attempt": int(event["attempt"]),
         "ordering_key": event.get("orderingkey"),

@@ -25,6 +25,7 @@ class AckInput(TypedDict):
 
     attempt: NotRequired[int | None]
     reply: NotRequired[Any]
+    reply_dropped: NotRequired[bool]
 
 
 AttemptOutcome: TypeAlias = Literal[
@@ -162,6 +163,15 @@ class CatchUpView(TypedDict):
 
 
 CauseView: TypeAlias = Literal['consecutive', 'failure_rate', 'slow_rate']
+
+
+class CheckBackView(TypedDict):
+    """
+    A held message that its sender has neither confirmed nor discarded in time.
+    """
+
+    message_id: str
+    path: str
 
 
 class CheckInput(TypedDict):
@@ -595,6 +605,14 @@ class ReceiveInput(TypedDict):
     lease_seconds: NotRequired[int | None]
     max: NotRequired[int | None]
     wait_seconds: NotRequired[int | None]
+
+
+class ReleaseInput(TypedDict):
+    """
+    A lease under which no work was begun.
+    """
+
+    attempt: int
 
 
 class RenewInput(TypedDict):
@@ -1331,6 +1349,14 @@ class Check(TypedDict):
 
     detail: str
     status: CheckStatus | str
+
+
+class CheckBackList(TypedDict):
+    """
+    The check-backs that are due for a sender.
+    """
+
+    items: list[CheckBackView]
 
 
 class DeadLetterFilter(TypedDict):

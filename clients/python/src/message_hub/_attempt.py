@@ -1,0 +1,90 @@
+"""One run of a handler, and what can end it early: its timeout, a shutdown, or a lost lease."""
+
+import asyncio
+import time
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
+
+T = TypeVar("T")
+
+
+class AbortedError(Exception):
+    """The attempt has ended before its handler."""
+
+
+class CutOffError(AbortedError):
+    """The message is not at fault, so it needs no backoff."""
+
+
+# The attempt whose handler runs this code.
+current_attempt: ContextVar["Attempt | None"] = ContextVar("message_hub_attempt", default=None)
+
+# By message id and number. A `Message` cannot hold its attempt, because programs copy and pickle it.
+attempts: WeakValueDictionary[tuple[str, int], "Attempt"] = WeakValueDictionary()
+
+
+class Attempt:
+    """Any thread may use it."""
+
+    def __init__(self, message_id: str, number: int, timeout: float | None) -> None:
+        self._timeout = timeout
+        self._started_at = time.monotonic()
+        self._has_ended = False
+        self._aborted: Future[AbortedError] = Future()
+        self._aborted.set_running_or_notify_cancel()
+        # Whether the handler runs as a task, which an abort cancels.
+        self.is_async = False
+        # This alone aborts nothing, because a late ack still counts.
+        self.is_lease_lost = False
+        # What the handler was stopped with. If it returns anyway, it may have skipped its work.
+        self.interruption: AbortedError | None = None
+        attempts[message_id, number] = self
+
+    @property
+    def elapsed(self) -> float:
+        return time.monotonic() - self._started_at
+
+    def abort(self, reason: AbortedError) -> None:
+        """The first reason counts."""
+        with suppress(InvalidStateError):
+            self._aborted.set_result(reason)
+
+    def cut_off(self) -> None:
+        self.abort(CutOffError("the handler was cut off by a shutdown"))
+
+    def end(self) -> None:
+        """Stops the timeout, which is not meant for tasks that the handler leaves behind."""
+        self._has_ended = True
+
+    def raise_if_aborted(self) -> None:
+        self.interruption = self._reason()
+        if self.interruption:
+            raise self.interruption
+
+    async def wait_for(self, work: asyncio.Future[T]) -> T | AbortedError:
+        """The result of `work`, or the reason if the attempt is aborted first."""
+        aborted: asyncio.Future[Any] = asyncio.wrap_future(self._aborted)
+        try:
+            while not work.done():
+                if reason := self._reason():
+                    return reason
+                left = None if self._timeout is None else self._timeout - self.elapsed
+                await asyncio.wait([work, aborted], timeout=left, return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            self.cut_off()
+            raise
+        finally:
+            aborted.cancel()
+
+        if work.cancelled():
+            self.cut_off()
+            return self._aborted.result()
+        return work.result()
+
+    def _reason(self) -> AbortedError | None:
+        if self._timeout is not None and self.elapsed >= self._timeout and not self._has_ended:
+            self.abort(AbortedError(f"the handler timed out after {self._timeout} s"))
+        return self._aborted.result() if self._aborted.done() else None

@@ -1,0 +1,81 @@
+"""Decides how a handler has ended, for push and pull."""
+
+import inspect
+import logging
+import math
+from concurrent.futures import Future
+from dataclasses import dataclass
+from types import AsyncGeneratorType, GeneratorType
+from typing import Literal
+
+from ._attempt import AbortedError, CutOffError
+from ._json import NotAwaitedError, dumps
+from ._message import Message, Reject, Retry
+
+logger = logging.getLogger("message_hub")
+
+NO_REPLY = "null"
+# What an inbox records for a reply that the hub cannot take. Both SDKs read it.
+DROPPED_REPLY = '{"hub_reply_dropped":true}'
+
+_MAX_REPLY_BYTES = 64 << 10
+_MAX_REASON_CHARS = 1024
+_MAX_DELAY_SECONDS = 43_200
+
+
+@dataclass(frozen=True)
+class Failure:
+    """What the hub is told. The sender can read it, so the details of a bug stay in the log."""
+
+    kind: Literal["rejected", "retry", "error"]
+    reason: str
+    # Seconds until the retry; `None` leaves that to the service's backoff.
+    delay: int | None = None
+
+
+def classify(message_id: str, error: BaseException) -> Failure:
+    """Logs what the handler has not asked for."""
+    match error:
+        case Reject():
+            return Failure("rejected", _reason(error))
+        case Retry(after=after):
+            delay = None if after is None else math.ceil(min(max(after, 0), _MAX_DELAY_SECONDS))
+            return Failure("retry", _reason(error), delay)
+        case CutOffError():
+            logger.warning("%s is not done: %s", message_id, error)
+            return Failure("retry", str(error), 0)
+        case AbortedError():
+            logger.warning("%s is not done: %s", message_id, error)
+            return Failure("error", str(error))
+        case _:
+            logger.error("the handler of %s failed", message_id, exc_info=error)
+            return Failure("error", f"the handler raised {type(error).__name__}")
+
+
+def _reason(error: Exception) -> str:
+    return str(error).encode(errors="replace").decode().replace("\0", "")[:_MAX_REASON_CHARS]
+
+
+def require_done(result: object) -> None:
+    """Raises if a function has returned an error, or work that is still to be done."""
+    if isinstance(result, BaseException):
+        raise result
+    if inspect.isawaitable(result) or isinstance(result, GeneratorType | AsyncGeneratorType | Future | map):
+        raise NotAwaitedError(f"the function returned a {type(result).__name__}, so its work is not done")
+
+
+def encode_reply(message: Message, result: object, max_bytes: float = _MAX_REPLY_BYTES) -> str:
+    """The result as JSON. One that cannot be sent is dropped, because a failure would repeat the work."""
+    require_done(result)
+    try:
+        reply = dumps(result)
+        if len(reply.encode()) <= max_bytes:
+            return reply
+        cause = "it is over 64 KiB"
+    except NotAwaitedError:
+        raise
+    except (TypeError, ValueError, RecursionError) as error:
+        cause = str(error)
+
+    logger.warning("%s is done, but its reply is dropped: %s", message.id, cause)
+    return NO_REPLY if message.saga else DROPPED_REPLY

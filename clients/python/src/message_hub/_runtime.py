@@ -1,0 +1,94 @@
+"""The SDK's own threads and event loop. A forked child gets new ones."""
+
+import asyncio
+import contextvars
+import os
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, Generic, TypeVar
+
+T = TypeVar("T")
+
+_Work = tuple[Callable[[], Any], Future[Any]]
+
+
+class PerProcess(Generic[T]):
+    """A value that each process creates for itself, on first use.
+
+    It goes by the process id, because uWSGI forks without running Python's hooks. A child keeps its parent's
+    value, so that no finalizer touches the parent's connections.
+    """
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        self._locks: dict[int, threading.Lock] = {}
+        self._values: dict[int, T] = {}
+
+    def get(self) -> T:
+        pid = os.getpid()
+        if pid not in self._values:
+            with self._locks.setdefault(pid, threading.Lock()):
+                if pid not in self._values:
+                    self._values[pid] = self._create()
+        return self._values[pid]
+
+
+def _start_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="message-hub-loop", daemon=True).start()
+    return loop
+
+
+# Runs async handlers under WSGI. There is one, because what they share may be bound to a loop.
+background_loop = PerProcess(_start_loop)
+
+_idle_workers: PerProcess[list[SimpleQueue[_Work]]] = PerProcess(list)
+
+
+def submit(function: Callable[[], T]) -> Future[T]:
+    """Runs a function at once, in an idle thread or else a new one.
+
+    A `ThreadPoolExecutor` would limit the concurrency, and keep the process from exiting.
+    """
+    try:
+        queue = _idle_workers.get().pop()
+    except IndexError:
+        queue = SimpleQueue()
+        threading.Thread(target=_work, args=(queue,), name="message-hub-worker", daemon=True).start()
+
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+    queue.put((partial(contextvars.copy_context().run, function), future))
+    return future
+
+
+async def in_thread(function: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, whose executor the application may have filled."""
+    return await asyncio.wrap_future(submit(function))
+
+
+def _work(queue: SimpleQueue[_Work]) -> None:
+    while True:
+        function, future = queue.get()
+        try:
+            finish = partial(future.set_result, function())
+        except BaseException as error:
+            finish = partial(future.set_exception, error)
+
+        # Idle before the result is out, so that the next message gets this thread.
+        try:
+            _release_django_connections()
+            _idle_workers.get().append(queue)
+        finally:
+            finish()
+
+
+def _release_django_connections() -> None:
+    """Django binds connections to threads, and returns them to its pool only at the end of a request."""
+    close = getattr(sys.modules.get("django.db"), "close_old_connections", None)
+    if close and sys.modules["django.conf"].settings.configured:
+        close()
