@@ -1,13 +1,14 @@
 /** Messages that a callback collects, to send them with a local or a distributed transaction. */
 
-import { codes, HubError, NotAcceptedError } from "./errors.js";
+import { mayConfirm } from "./commits.js";
+import { codes, hasCode, NotAcceptedError } from "./errors.js";
 import { stringify } from "./json.js";
 import { toInput, type MessageOptions } from "./message.js";
 import type { Schemas } from "./schema.js";
 import { path, type Transport } from "./transport.js";
 
 /** Only the local commit lies between the hold and the confirmation, so the hub can ask soon. */
-const CHECK_BACK = { check: { path: "/outbox/check" }, check_after_seconds: 10 };
+export const CHECK_BACK = { check: { path: "/outbox/check" }, check_after_seconds: 10 };
 
 abstract class Batch {
   protected readonly messages: object[] = [];
@@ -89,20 +90,30 @@ export class Outbox extends Batch {
       .run<Schemas["ServiceView"]>("GET", path("services", this.sender), { timeoutMs: 3000 })
       .then(
         ({ instances }) => instances.length === 0,
-        (error: unknown) => error instanceof HubError && error.code === codes.noService,
+        (error: unknown) => hasCode(error, codes.noService),
       );
     if (hasNoUrl)
       this.transport.logger.warn(
-        `${this.sender} has no registered URL: after a crash, its messages stay held`,
+        `${this.sender} has no registered URL: after a crash, its messages stay held unless it consumes with new Receiver({ database })`,
       );
   }
 
   /** @internal */
-  async confirm(): Promise<void> {
+  requireHeld(): void {
     this.isClosed = true;
     if (this.#ids.length < this.messages.length) {
       throw new Error("nothing was sent, even if you have committed: await `hold` before the commit");
     }
+  }
+
+  /** @internal */
+  async confirmIfCommitted(): Promise<void> {
+    const [id] = this.#ids;
+    if (id && (await mayConfirm(id, this.transport.logger))) await this.confirm();
+  }
+
+  /** @internal */
+  async confirm(): Promise<void> {
     try {
       for (const id of this.#ids) await this.transport.run("POST", path("messages", id, "confirm"));
     } catch (error) {

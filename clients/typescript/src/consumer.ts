@@ -1,19 +1,14 @@
-/** Pulls messages, keeps their leases while their handlers run, and reports the results. */
+/** Pulls messages, and runs their handlers. */
 
 import { setMaxListeners } from "node:events";
 
+import { AbortedError, Attempt } from "./attempt.js";
+import { pollCheckBacks } from "./check-backs.js";
 import { inRange, refuseUnknown } from "./config.js";
-import { codes, HubError } from "./errors.js";
-import type { Handlers } from "./handlers.js";
-import {
-  failureReason,
-  fromEnvelope,
-  NO_REPLY,
-  Reject,
-  Retry,
-  type Envelope,
-  type Message,
-} from "./message.js";
+import { isRefusal } from "./errors.js";
+import { Leases, type Lease } from "./leases.js";
+import { fromEnvelope, type Envelope } from "./message.js";
+import type { Receiver } from "./receiver.js";
 import type { Schemas } from "./schema.js";
 import { aborted, DAY_MS, settledWithin, sleep } from "./timers.js";
 import { path, type Transport } from "./transport.js";
@@ -31,195 +26,161 @@ export interface ConsumeOptions {
 
 /** Short, because a shutdown waits for the last poll: aborting it could drop messages that are leased already. */
 const POLL_MS = 2000;
-/** After an outage, the hub waits only ten seconds for an extension. */
-const EXTEND_RETRY_MS = 1000;
 /** Time for the last acks and nacks after the shutdown timeout. */
 const REPORT_MS = 5000;
 const MAX_RECEIVE = 100;
 /** As many ids as one batch of acks takes. */
 const MAX_CONCURRENCY = 1000;
-const MAX_REPLY_BYTES = 64 << 10;
-const MAX_REASON_CHARS = 1024;
-const MAX_DELAY_SECONDS = 43_200;
+/** `npm start` forwards a signal that its whole process group has got already. */
+const DUPLICATE_SIGNAL_MS = 1000;
 
 export class Consumer {
   readonly #concurrency: number;
   readonly #leaseSeconds: number;
   readonly #shutdownTimeoutMs: number;
   readonly #signal: AbortSignal | undefined;
-  readonly #polling = new AbortController();
-  readonly #reporting = new AbortController();
-  /** The work on each message, and what aborts its handler. */
-  readonly #jobs = new Map<Promise<void>, AbortController>();
+  readonly #ended = new AbortController();
+  readonly #leases: Leases;
+  /** A job has a slot until the hub has its result. */
+  readonly #slots = new Set<Promise<void>>();
+  /** The messages whose result is still open, by id. */
+  readonly #running = new Map<string, { lease: Lease; attempt: Attempt }>();
   #isStopping = false;
   #wakePoller = () => {};
-  #pendingAcks: Message[] = [];
-  #lastAckBatch = Promise.resolve();
+  #hasReceived = false;
+  #refusedSince: number | undefined;
 
   constructor(
     private readonly transport: Transport,
     private readonly service: string,
-    private readonly handlers: Handlers,
+    private readonly receiver: Receiver,
     { concurrency = 10, leaseSeconds = 30, shutdownTimeoutMs = 20_000, signal, ...rest }: ConsumeOptions,
   ) {
     refuseUnknown(rest);
-    if (handlers.size === 0)
+    if (receiver.handlers.size === 0)
       throw new Error("the receiver has no handler, so every message would become a dead letter");
+
     this.#concurrency = inRange("concurrency", concurrency, 1, MAX_CONCURRENCY);
     this.#leaseSeconds = leaseSeconds;
     this.#shutdownTimeoutMs = inRange("shutdownTimeoutMs", shutdownTimeoutMs, 0, DAY_MS);
     this.#signal = signal;
-    setMaxListeners(MAX_CONCURRENCY, this.#reporting.signal);
+    this.#leases = new Leases(transport, leaseSeconds, this.#ended.signal);
+    setMaxListeners(2 * MAX_CONCURRENCY, this.#ended.signal);
   }
 
   async run(): Promise<void> {
+    await this.transport.checkToken();
+
     const termination = new AbortController();
-    const terminate = () => termination.abort();
+    const terminate = () => {
+      termination.abort();
+      // Another Ctrl-C then ends the process at once.
+      setTimeout(() => process.off("SIGINT", terminate), DUPLICATE_SIGNAL_MS).unref();
+    };
     if (!this.#signal) process.on("SIGTERM", terminate).on("SIGINT", terminate);
+
+    const { database } = this.receiver;
+    if (database) void pollCheckBacks(this.transport, this.service, database, this.#ended.signal);
     const poller = this.#poll();
     try {
       await Promise.race([poller, aborted(this.#signal ?? termination.signal)]);
     } finally {
+      this.#isStopping = true;
+      this.#wakePoller();
+      await Promise.all([settledWithin(POLL_MS + REPORT_MS, [poller]), this.#drain()]);
+      this.#ended.abort();
       process.off("SIGTERM", terminate).off("SIGINT", terminate);
-      await this.#shutDown(poller);
     }
   }
 
-  async #shutDown(poller: Promise<void>): Promise<void> {
-    const deadline = performance.now() + this.#shutdownTimeoutMs;
-    this.#isStopping = true;
-    this.#wakePoller();
-    await settledWithin(POLL_MS + 1000, [poller]);
-    this.#polling.abort();
-    await settledWithin(deadline - performance.now(), this.#jobs.keys());
-    for (const handler of this.#jobs.values()) {
-      handler.abort(new Retry({ reason: "the consumer is shutting down", afterSeconds: 0 }));
-    }
-    await settledWithin(REPORT_MS, this.#jobs.keys());
-    this.#reporting.abort();
+  async #drain(): Promise<void> {
+    await settledWithin(this.#shutdownTimeoutMs, this.#slots);
+    for (const { attempt } of this.#running.values())
+      attempt.abort(new AbortedError("the handler was cut off by a shutdown", true));
+    await settledWithin(REPORT_MS, this.#slots);
   }
 
   async #poll(): Promise<void> {
     while (!this.#isStopping) {
-      const free = this.#concurrency - this.#jobs.size;
+      const free = this.#concurrency - this.#slots.size;
       if (free === 0) {
         await new Promise<void>((resolve) => (this.#wakePoller = resolve));
         continue;
       }
+
+      const unstarted: Lease[] = [];
       for (const envelope of await this.#receive(Math.min(free, MAX_RECEIVE))) {
-        const handler = new AbortController();
-        const job = this.#supervise(fromEnvelope(envelope, handler.signal)).finally(() => {
-          this.#jobs.delete(job);
-          this.#wakePoller();
-        });
-        this.#jobs.set(job, handler);
+        const running = this.#running.get(envelope.id);
+        // The lease of a running job has expired, and this consumer has got the next one.
+        if (running) running.lease.attempt = envelope.attempt;
+        else if (this.#isStopping) unstarted.push(envelope);
+        else this.#start(envelope);
       }
+      await Promise.all(unstarted.map((lease) => this.#report(lease, this.#leases.release(lease))));
     }
   }
 
   async #receive(max: number): Promise<Envelope[]> {
-    const { signal } = this.#polling;
+    const { signal } = this.#ended;
     const body = { max, lease_seconds: this.#leaseSeconds, wait_seconds: POLL_MS / 1000 };
     const target = path("services", this.service, "receive");
     try {
-      return (
-        await this.transport.run<Schemas["ReceivedBatch"]>("POST", target, { body, waitMs: POLL_MS, signal })
-      ).messages;
+      const { messages } = await this.transport.run<Schemas["ReceivedBatch"]>("POST", target, {
+        body,
+        waitMs: POLL_MS,
+        signal,
+      });
+      if (!Array.isArray(messages)) throw new Error("the response is not from a Message Hub");
+      this.#hasReceived = true;
+      this.#refusedSince = undefined;
+      return messages;
     } catch (error) {
-      if (
-        !(error instanceof HubError) ||
-        (error.status && error.status < 500 && ![408, 429].includes(error.status))
-      )
-        throw error;
-      if (!signal.aborted) this.transport.logger.warn(`cannot receive messages; retrying: ${error.message}`);
+      if (this.#isLastingRefusal(error)) throw error;
+      if (!signal.aborted) this.transport.logger.warn(`cannot receive messages; retrying: ${String(error)}`);
       await sleep(POLL_MS, signal);
       return [];
     }
   }
 
-  async #supervise(message: Message): Promise<void> {
-    const lease = new AbortController();
-    void this.#keepLease(message, lease.signal);
-    const shutdown = aborted(message.signal).then(() => {
-      throw message.signal.reason;
-    });
-    const [result] = await Promise.allSettled([Promise.race([this.handlers.run(message), shutdown])]);
-    lease.abort();
-    if (result.status === "fulfilled") await this.#ack(message, result.value);
-    else await this.#nack(message, message.signal.reason ?? result.reason);
-  }
-
-  async #keepLease({ id, attempt }: Message, signal: AbortSignal): Promise<void> {
-    const intervalMs = (this.#leaseSeconds * 1000) / 3;
-    const call = { body: { attempt, seconds: this.#leaseSeconds }, timeoutMs: 2 * intervalMs, signal };
-    let delayMs = intervalMs;
-    while (await sleep(delayMs, signal)) {
-      delayMs = intervalMs;
-      try {
-        await this.transport.run("POST", path("messages", id, "extend"), call);
-      } catch (error) {
-        if (signal.aborted) return;
-        // The handler goes on, because a late ack still counts.
-        this.transport.logger.warn(
-          `cannot extend the lease of ${id}, which may arrive again: ${String(error)}`,
-        );
-        if (error instanceof HubError && error.code === codes.messageConflict) return;
-        delayMs = Math.min(intervalMs, EXTEND_RETRY_MS);
-      }
+  /** At the start, a refusal is a wrong setting. Later, a token or a registration may be about to return. */
+  #isLastingRefusal(error: unknown): boolean {
+    if (!isRefusal(error)) {
+      this.#refusedSince = undefined;
+      return false;
     }
+    this.#refusedSince ??= performance.now();
+    return !this.#hasReceived || performance.now() - this.#refusedSince > this.transport.timeoutMs;
   }
 
-  async #ack(message: Message, reply: string): Promise<void> {
-    const isTooLarge = Buffer.byteLength(reply) > MAX_REPLY_BYTES;
-    // A saga drops a long reply anyway, and would take a rejection to mean that the step is not done.
-    if (reply === NO_REPLY || (isTooLarge && message.saga)) {
-      // Sends at once, or with all that finish while the previous batch is in flight.
-      if (this.#pendingAcks.push(message) === 1)
-        this.#lastAckBatch = this.#lastAckBatch.then(() => this.#flushAcks());
-      await this.#lastAckBatch;
-    } else if (isTooLarge) {
-      await this.#nack(message, new Reject("the handler succeeded, but its reply is over 64 KiB"));
-    } else {
-      const body = { reply: JSON.parse(reply) as unknown };
-      await this.#report(path("messages", message.id, "ack"), body, { attempt: message.attempt });
-    }
-  }
-
-  async #flushAcks(): Promise<void> {
-    const messages = this.#pendingAcks.splice(0);
-    const ids = messages.map(({ id }) => id);
-    const attempts = messages.map(({ attempt }) => attempt);
-    const response = await this.#report<Schemas["AckBatchView"]>("/messages/ack", { ids }, { attempts });
-    response?.results.forEach((result, index) => {
-      if ("code" in result)
-        this.transport.logger.warn(`the hub refused the ack of ${ids[index]}: ${result.detail}`);
+  #start(envelope: Envelope): void {
+    const lease = { id: envelope.id, attempt: envelope.attempt };
+    const attempt = new Attempt(fromEnvelope(envelope), this.transport.logger);
+    const slot = this.#supervise(lease, attempt).finally(() => {
+      this.#slots.delete(slot);
+      this.#wakePoller();
     });
+    this.#slots.add(slot);
   }
 
-  async #nack({ id, attempt }: Message, error: unknown): Promise<void> {
-    if (!(error instanceof Reject || error instanceof Retry))
-      this.transport.logger.error(`the handler of ${id} failed`, error);
-    const after = error instanceof Retry ? error.afterSeconds : undefined;
-    await this.#report(path("messages", id, "nack"), {
-      attempt,
-      reject: error instanceof Reject,
-      reason: failureReason(error)
-        .slice(0, MAX_REASON_CHARS)
-        .replace(/[\0\p{Surrogate}]/gu, ""),
-      delay_seconds: after && Math.ceil(Math.min(Math.max(after, 0), MAX_DELAY_SECONDS)),
-    });
+  async #supervise(lease: Lease, attempt: Attempt): Promise<void> {
+    const keeper = new AbortController();
+    this.#running.set(lease.id, { lease, attempt });
+    void this.#leases.keep(lease, attempt, keeper.signal);
+    const outcome = await this.receiver.handlers.run(attempt);
+    keeper.abort();
+    this.#running.delete(lease.id);
+
+    const isDone = typeof outcome === "string";
+    await this.#report(lease, isDone ? this.#leases.ack(lease, outcome) : this.#leases.nack(lease, outcome));
   }
 
-  /** `newer` has the fields that a hub before 0.4 refuses. */
-  async #report<T>(target: string, body: object, newer: object = {}): Promise<T | undefined> {
+  async #report({ id }: Lease, call: Promise<void>): Promise<void> {
     try {
-      const call = { body: { ...body, ...newer }, signal: this.#reporting.signal };
-      return await this.transport.run<T>("POST", target, call);
+      await call;
     } catch (error) {
-      if (error instanceof HubError && error.errors.some(({ pointer }) => pointer.slice(1) in newer))
-        return this.#report(target, body);
-      this.transport.logger.warn(`POST ${target} failed, so the message may arrive again: ${String(error)}`);
-      return undefined;
+      this.transport.logger.warn(
+        `the hub did not take the result of ${id}, which may arrive again: ${String(error)}`,
+      );
     }
   }
 }

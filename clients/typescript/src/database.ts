@@ -1,9 +1,13 @@
 /** The SDK's tables in the service's own database: handled and held messages, branches and saga steps. */
 
+import { randomUUID } from "node:crypto";
+
 import type { Outbox } from "./batches.js";
 import type { Hub } from "./hub.js";
-import { encodeReply, type Handler, type Message } from "./message.js";
+import { Reject, type Handler, type Message } from "./message.js";
+import { encodeReply } from "./outcome.js";
 import { runStep } from "./saga-steps.js";
+import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
 
 const UPDATED_AT = "updated_at TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP";
@@ -18,25 +22,29 @@ export const TABLES = {
     PRIMARY KEY (saga_id, step)`,
 };
 
+const INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)";
+const COMMITTED_EARLY =
+  "an earlier attempt committed by itself, and did not finish: check its work, and delete its row in hub_inbox before a replay";
+
 export type SqlValue = string | number | null;
 
 /** Commits the SDK's records together with the service's own changes. */
 export abstract class Database<Connection> {
-  /** Commits when `work` ends. An error rolls it back. */
+  /** Commits when `work` ends. An error rolls it back. A nested call joins the outer transaction. */
   abstract transaction<T>(work: (connection: Connection) => T | Promise<T>): Promise<T>;
 
   /** A transaction with messages that are delivered if, and only if, it commits. */
-  outbox<T>(hub: Hub, work: (connection: Connection, outbox: Outbox) => T | Promise<T>): Promise<T> {
-    return hub.outbox((outbox) =>
-      this.transaction(async (connection) => {
-        const result = await work(connection, outbox);
-        for (const id of await outbox.hold()) {
-          // Fails if a check-back came first, and has dropped the message.
-          await this.execute(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", [id]);
-        }
-        return result;
-      }),
-    );
+  async outbox<T>(hub: Hub, work: (connection: Connection, outbox: Outbox) => T | Promise<T>): Promise<T> {
+    const outbox = await hub.openOutbox();
+    const outer = Scope.of<Connection>(this);
+    const result = await this.transaction(async (connection) => {
+      const value = await work(connection, outbox);
+      await (outer ? this.holdAtCommit(outer.root, outbox) : this.hold(connection, outbox));
+      return value;
+    });
+
+    if (!outer) await outbox.confirm();
+    return result;
   }
 
   /**
@@ -55,9 +63,10 @@ export abstract class Database<Connection> {
         let [{ reply }] = await this.query<[{ reply: string | null }]>(
           connection,
           `INSERT INTO hub_inbox (message_id) VALUES (?)
-           ON CONFLICT (message_id) DO UPDATE SET reply = hub_inbox.reply RETURNING reply`,
+           ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '') RETURNING reply`,
           [message.id],
         );
+        if (reply === "") throw new Reject(COMMITTED_EARLY);
         if (reply === null) {
           reply = encodeReply(message, await handler(message, connection));
           await this.execute(connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", [
@@ -83,6 +92,34 @@ export abstract class Database<Connection> {
         cutoff,
       );
     });
+  }
+
+  private async hold(connection: Connection, outbox: Outbox): Promise<void> {
+    // Fails if a check-back came first, and has dropped the message.
+    for (const id of await outbox.hold()) await this.execute(connection, INSERT_OUTBOX, [id]);
+  }
+
+  private async holdAtCommit(
+    { connection, beforeCommit, afterCommit }: Scope<Connection>,
+    outbox: Outbox,
+  ): Promise<void> {
+    // The row is gone by then if any savepoint around the outbox is rolled back.
+    const marker = randomUUID();
+    await this.execute(connection, INSERT_OUTBOX, [marker]);
+
+    beforeCommit.push(async () => {
+      const sql = "DELETE FROM hub_outbox WHERE message_id = ? RETURNING 1";
+      if ((await this.query(connection, sql, [marker])).length === 0) return;
+      await this.hold(connection, outbox);
+      afterCommit.push(() => outbox.confirm());
+    });
+  }
+
+  /** @internal */
+  async hasCommitted(messageId: string): Promise<boolean> {
+    const sql = "SELECT 1 FROM hub_outbox WHERE message_id = ? AND state = 'committed'";
+    const rows = await this.transaction((connection) => this.query(connection, sql, [messageId]));
+    return rows.length > 0;
   }
 
   /**

@@ -3,6 +3,7 @@
 import type { Schemas } from "./schema.js";
 
 export const codes = {
+  noRoute: "HUB-1007",
   messageConflict: "HUB-1203",
   keyInProgress: "HUB-1205",
   batchRefused: "HUB-1209",
@@ -97,6 +98,17 @@ export class ReplyTimeoutError extends ReplyError {
       options,
     );
   }
+}
+
+/** Whether the hub has responded with this code. */
+export function hasCode(error: unknown, code: string): error is HubError {
+  return error instanceof HubError && error.code === code;
+}
+
+/** Whether the hub itself, and not a proxy, says that the call is wrong. */
+export function isRefusal(error: unknown): boolean {
+  if (!(error instanceof HubError) || !error.code || !error.status) return false;
+  return error.status < 500 && ![408, 429].includes(error.status);
 }
 
 /** A problem as the text of an error. */

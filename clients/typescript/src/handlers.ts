@@ -1,8 +1,11 @@
 /** Finds the handler of a message and runs it, unless the message is a repeat. */
 
+import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import type { Inbox } from "./inbox.js";
-import { encodeReply, Reject, Retry, type Handler, type Message } from "./message.js";
+import { Reject, type Handler, type Message } from "./message.js";
+import { classify, encodeReply, type Outcome } from "./outcome.js";
+import { unlessAborted } from "./timers.js";
 
 /** The type of the messages that `message-hub services test` sends. */
 const TEST_TYPE = "hub.test";
@@ -14,6 +17,7 @@ export class Handlers {
   constructor(
     private readonly inbox: Inbox,
     private readonly logger: Logger,
+    private readonly timeoutMs: number | undefined,
   ) {}
 
   get size(): number {
@@ -26,20 +30,40 @@ export class Handlers {
     this.#byPattern.set(pattern, { matcher: new RegExp(`^${source}$`, "s"), handler });
   }
 
-  /** Resolves to the reply as JSON. */
-  async run(message: Message): Promise<string> {
-    const handler = this.#find(message.type);
-    if (this.#running.has(message.id)) throw new Retry({ reason: "an earlier attempt is still running" });
-    this.#running.add(message.id);
+  /** Resolves when the attempt is aborted, at the latest: a promise that hangs holds no slot. */
+  async run(attempt: Attempt): Promise<Outcome> {
+    const { id } = attempt.message;
+    if (this.#running.has(id)) return { kind: "retry", reason: "an earlier attempt is still running" };
+
+    const timeOut = () => attempt.abort(new AbortedError(`the handler timed out after ${this.timeoutMs} ms`));
+    const timer = this.timeoutMs && setTimeout(timeOut, this.timeoutMs);
+    this.#running.add(id);
     try {
-      const recalled = await this.inbox.get(message.id);
-      if (recalled) return recalled;
-      const reply = encodeReply(message, await handler(message));
-      await this.#record(message, reply);
-      return reply;
+      return await unlessAborted(
+        currentAttempt.run(attempt, () => this.#handle(attempt)),
+        attempt.signal,
+      );
+    } catch (error) {
+      return classify(id, error, attempt.logger);
     } finally {
-      this.#running.delete(message.id);
+      clearTimeout(timer);
+      this.#running.delete(id);
     }
+  }
+
+  async #handle(attempt: Attempt): Promise<string> {
+    const { message } = attempt;
+    const handler = this.#find(message.type);
+    const recalled = await this.inbox.get(message.id);
+    if (recalled) return recalled;
+
+    attempt.signal.throwIfAborted();
+    const result = await handler(message);
+    attempt.throwIfInterrupted();
+
+    const reply = encodeReply(message, result);
+    await this.#record(message, reply);
+    return reply;
   }
 
   #find(type: string): Handler {

@@ -13,7 +13,7 @@ interface NodeRequest extends AsyncIterable<Uint8Array> {
 
 interface NodeResponse {
   writeHead(status: number, headers: HeaderValues): unknown;
-  end(body: string): unknown;
+  end(body: string | Uint8Array): unknown;
   destroy(): unknown;
 }
 
@@ -45,7 +45,7 @@ export function middleware(handle: Handle): Middleware {
     }
     const result = await respond(handle, request.headers as HeaderValues, raw ?? request);
     response.writeHead(result.status, Object.fromEntries(result.headers));
-    response.end(await result.text());
+    response.end(Buffer.from(await result.arrayBuffer()));
   }
   // Without Express, only a broken connection makes it fail.
   return (request, response, next = () => response.destroy()) => void serve(request, response).catch(next);

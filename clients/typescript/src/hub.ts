@@ -9,6 +9,7 @@ import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
 import { awaitSaga } from "./sagas.js";
 import type { Schemas } from "./schema.js";
+import { afterCommit } from "./scope.js";
 import { DAY_MS } from "./timers.js";
 import { path, Transport, type Call } from "./transport.js";
 
@@ -95,17 +96,25 @@ export class Hub {
 
   /** Pulls this service's messages and runs their handlers. Resolves after the shutdown. */
   async consume(receiver: Receiver, options: ConsumeOptions = {}): Promise<void> {
-    await new Consumer(this.#transport, this.service, receiver.handlers, options).run();
+    if (receiver.database) this.#senderCheck ??= Promise.resolve();
+    await new Consumer(this.#transport, this.service, receiver, options).run();
   }
 
   /** An outbox for a transaction that `work` commits itself. `Database.outbox` does that for you. */
   async outbox<T>(work: (outbox: Outbox) => Promise<T>): Promise<T> {
-    const outbox = new Outbox(this.service, this.#transport);
-    await (this.#senderCheck ??= outbox.checkSender());
+    const outbox = await this.openOutbox();
     // After an error, the commit may still have happened. Only the check-back can tell.
     const result = await work(outbox);
-    await outbox.confirm();
+    outbox.requireHeld();
+    await afterCommit(() => outbox.confirmIfCommitted());
     return result;
+  }
+
+  /** @internal */
+  async openOutbox(): Promise<Outbox> {
+    const outbox = new Outbox(this.service, this.#transport);
+    await (this.#senderCheck ??= outbox.checkSender());
+    return outbox;
   }
 
   /** Commits at all participants that `build` enlists, or throws `RolledBackError`. */

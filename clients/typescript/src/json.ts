@@ -1,13 +1,30 @@
 /** JSON as the SDK sends it. */
 
+import { types } from "node:util";
+
 /** Like `JSON.stringify`, but refuses what that would turn into `{}` or `null`. */
 export function stringify(body: unknown): string {
-  return JSON.stringify(body, (key, value: unknown) => {
-    if (value instanceof Promise) throw new TypeError(`${key} is a promise: await it`);
-    if (value instanceof Map || value instanceof Set)
-      throw new TypeError(`${key} is a ${value.constructor.name}, which JSON does not have`);
+  return JSON.stringify(body, function (this: Record<string, unknown>, key, value: unknown) {
+    const name = key || "the value";
+    if (types.isPromise(value)) throw new TypeError(`${name} is a promise: await it`);
+    // `value` is already the result of `toJSON`.
+    if (value === null && types.isDate(this[key])) throw new TypeError(`${name} is an invalid date`);
     if (typeof value === "number" && !Number.isFinite(value))
-      throw new TypeError(`${key} is ${value}, which JSON does not have`);
+      throw new TypeError(`${name} is ${value}, which JSON does not have`);
+    if (isOpaque(value))
+      throw new TypeError(`${name} is of the type ${tag(value)}, which JSON does not have`);
     return value;
   });
+}
+
+/** Whether its data is not in its properties, like that of a `Map`, a `RegExp` or a `Blob`. */
+function isOpaque(value: unknown): boolean {
+  if (typeof value !== "object" || value === null || types.isBoxedPrimitive(value)) return false;
+  if (types.isMap(value) || types.isSet(value)) return true;
+  // A handler may pass its whole message on, whose signal is no data.
+  return !["Object", "Array", "AbortSignal"].includes(tag(value)) && Object.keys(value).length === 0;
+}
+
+function tag(value: unknown): string {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }

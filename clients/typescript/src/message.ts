@@ -40,7 +40,7 @@ export interface Message<Content = unknown> {
   traceparent?: string;
   saga?: SagaContext;
   schedule?: ScheduleRun;
-  /** Aborts when a consumer shuts down and returns the message to the hub. */
+  /** Aborts when the handler times out, is cut off by a shutdown, or loses its lease. */
   signal: AbortSignal;
 }
 
@@ -54,6 +54,7 @@ export class Retry extends Error {
 
   constructor(options: { reason?: string; afterSeconds?: number } = {}) {
     if (typeof options !== "object") throw new TypeError("write new Retry({ reason, afterSeconds })");
+    if (Number.isNaN(Number(options.afterSeconds ?? 0))) throw new TypeError("afterSeconds must be a number");
     super(options.reason ?? "the handler asked for a retry");
     this.afterSeconds = options.afterSeconds;
   }
@@ -82,10 +83,7 @@ export function toInput(
   return { sender_service: sender, ...recipient, message_type: type, content, ...Object.fromEntries(fields) };
 }
 
-export function fromEnvelope(
-  envelope: Envelope,
-  signal: AbortSignal = new AbortController().signal,
-): Message {
+export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
   const { schedule } = envelope;
   return {
     id: envelope.id,
@@ -101,30 +99,5 @@ export function fromEnvelope(
     traceparent: envelope.traceparent ?? undefined,
     saga: envelope.saga ?? undefined,
     schedule: schedule ? { name: schedule.name, scheduledAt: new Date(schedule.scheduled_at) } : undefined,
-    signal,
   };
-}
-
-export const NO_REPLY = "null";
-
-/** A handler may return `Retry` or `Reject` instead of throwing it. */
-export function throwIfError(result: unknown): void {
-  if (result instanceof Error) throw result;
-}
-
-export function requireSuccess(message: Message, result: unknown): void {
-  throwIfError(result);
-  // A handler that returns after the abort may have skipped its work.
-  message.signal.throwIfAborted();
-}
-
-export function encodeReply(message: Message, result: unknown): string {
-  requireSuccess(message, result);
-  return JSON.stringify(result) ?? NO_REPLY;
-}
-
-/** What the hub stores about a failure. The sender can read it, so the details of a bug stay in the log. */
-export function failureReason(error: unknown): string {
-  if (error instanceof Reject || error instanceof Retry) return error.message;
-  return `the handler threw ${error instanceof Error ? error.name : "an error"}`;
 }

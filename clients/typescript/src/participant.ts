@@ -4,7 +4,8 @@ import type { Database } from "./database.js";
 import { HubError } from "./errors.js";
 import { errorResponse } from "./http.js";
 import type { Hub } from "./hub.js";
-import { Reject, throwIfError } from "./message.js";
+import { Reject } from "./message.js";
+import { requireDone } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { path } from "./transport.js";
 
@@ -123,7 +124,7 @@ export class Participant<Connection, Own = Metadata> {
 
     let { state, reason } = row;
     if (state === "new" && phase === "prepare") {
-      reason = await this.#vote(branch, connection);
+      reason = await this.#vote(branch);
       state = reason === null ? "prepared" : "aborted";
     } else if (state === "new" && phase === "abort") {
       state = "aborted";
@@ -131,7 +132,7 @@ export class Participant<Connection, Own = Metadata> {
       await this.database.execute(connection, `DELETE FROM hub_branch ${ROW}`, key);
       return errorResponse(404, "no such branch");
     } else if (state === "prepared" && (phase === "commit" || phase === "abort")) {
-      throwIfError(await this.steps[phase](branch, connection));
+      requireDone(await this.steps[phase](branch, connection));
       state = phase === "commit" ? "committed" : "aborted";
     }
     const update = `UPDATE hub_branch SET state = ?, epoch = ?, reason = ? ${ROW}`;
@@ -142,15 +143,15 @@ export class Participant<Connection, Own = Metadata> {
   }
 
   /** Resolves to the reason for a no. */
-  async #vote(branch: Branch<Own>, connection: Connection): Promise<string | null> {
-    await this.database.execute(connection, "SAVEPOINT hub_prepare", []);
+  async #vote(branch: Branch<Own>): Promise<string | null> {
     try {
-      const result = await this.steps.prepare(branch, connection);
-      throwIfError(result === false ? new Reject("prepare returned false") : result);
+      await this.database.transaction(async (savepoint) => {
+        const result = await this.steps.prepare(branch, savepoint);
+        requireDone(result === false ? new Reject("prepare returned false") : result);
+      });
       return null;
     } catch (error) {
       if (!(error instanceof Reject)) throw error;
-      await this.database.execute(connection, "ROLLBACK TO SAVEPOINT hub_prepare", []);
       return error.message;
     }
   }

@@ -2,7 +2,8 @@
 
 import { WebhookVerificationError } from "standardwebhooks";
 
-import { refuseUnknown, type Logger } from "./config.js";
+import { Attempt } from "./attempt.js";
+import { inRange, refuseUnknown, type Logger } from "./config.js";
 import type { Database } from "./database.js";
 import { Handlers } from "./handlers.js";
 import {
@@ -14,8 +15,10 @@ import {
   type Middleware,
 } from "./http.js";
 import { MemoryInbox, type Inbox } from "./inbox.js";
-import { failureReason, NO_REPLY, Reject, Retry, type Handler } from "./message.js";
+import type { Handler } from "./message.js";
+import { DROPPED_REPLY, failureReason, NO_REPLY, type Outcome } from "./outcome.js";
 import type { Participant } from "./participant.js";
+import { DAY_MS } from "./timers.js";
 import { Verifier, type HubCall } from "./webhooks.js";
 
 export interface ReceiverOptions {
@@ -28,6 +31,8 @@ export interface ReceiverOptions {
   /** Answers the calls of transactions. */
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- `unknown` would spread to an inline participant.
   participant?: Participant<unknown, any>;
+  /** After this time, a handler has failed, and its message is retried. Default: no limit. */
+  handlerTimeoutMs?: number;
   /** Default: `console`. */
   logger?: Logger;
 }
@@ -36,8 +41,9 @@ export interface ReceiverOptions {
 export class Receiver {
   /** @internal */
   readonly handlers: Handlers;
+  /** @internal */
+  readonly database: ReceiverOptions["database"];
   readonly #secrets: string[];
-  readonly #database: ReceiverOptions["database"];
   readonly #participant: ReceiverOptions["participant"];
   readonly #logger: Logger;
 
@@ -46,14 +52,17 @@ export class Receiver {
     inbox = new MemoryInbox(),
     database,
     participant,
+    handlerTimeoutMs,
     logger = console,
     ...rest
   }: ReceiverOptions = {}) {
     refuseUnknown(rest);
     if (database instanceof Promise) throw new TypeError("database is a promise: await it");
-    this.handlers = new Handlers(inbox, logger);
+    if (handlerTimeoutMs !== undefined) inRange("handlerTimeoutMs", handlerTimeoutMs, 1, 7 * DAY_MS);
+
+    this.handlers = new Handlers(inbox, logger, handlerTimeoutMs);
     this.#secrets = [secret].flat();
-    this.#database = database;
+    this.database = database;
     this.#participant = participant;
     this.#logger = logger;
   }
@@ -82,12 +91,6 @@ export class Receiver {
         this.#logger.warn(`refused a call (${error.message}): is \`secret\` the service's signing secret?`);
         return errorResponse(401, error.message);
       }
-      if (error instanceof Reject) return errorResponse(422, error.message);
-      if (error instanceof Retry) {
-        // Unlike a 5xx, neither status counts against the circuit breaker.
-        if (!error.afterSeconds) return errorResponse(409, error.message);
-        return errorResponse(429, error.message, { "retry-after": String(Math.ceil(error.afterSeconds)) });
-      }
       this.#logger.error(`the call ${headers["webhook-id"]} failed`, error);
       return errorResponse(500, failureReason(error));
     }
@@ -95,14 +98,11 @@ export class Receiver {
 
   async #answer(call: HubCall): Promise<Response> {
     switch (call.kind) {
-      case "message": {
-        const reply = await this.handlers.run(call.message);
-        if (reply === NO_REPLY) return new Response(null, { status: 204 });
-        return new Response(reply, { headers: { "content-type": "application/json" } });
-      }
+      case "message":
+        return toResponse(await this.handlers.run(new Attempt(call.message, this.#logger)));
       case "checkBack":
-        if (!this.#database) throw new Error("a check-back needs new Receiver({ database })");
-        return Response.json({ state: await this.#database.outboxState(call.messageId) });
+        if (!this.database) throw new Error("a check-back needs new Receiver({ database })");
+        return Response.json({ state: await this.database.outboxState(call.messageId) });
       case "branch":
         if (!this.#participant) throw new Error("a transaction needs new Receiver({ participant })");
         return this.#participant.answer(call.call).catch((error: unknown) => {
@@ -115,4 +115,17 @@ export class Receiver {
         });
     }
   }
+}
+
+function toResponse(outcome: Outcome): Response {
+  if (outcome === NO_REPLY) return new Response(null, { status: 204 });
+  // For a body that is not UTF-8, the hub tells a waiting caller that the reply is missing.
+  if (outcome === DROPPED_REPLY) return new Response(Uint8Array.of(0xff));
+  if (typeof outcome === "string")
+    return new Response(outcome, { headers: { "content-type": "application/json" } });
+
+  const { kind, reason, delaySeconds } = outcome;
+  if (delaySeconds) return errorResponse(429, reason, { "retry-after": String(delaySeconds) });
+  // Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
+  return errorResponse({ rejected: 422, retry: 409, error: 500 }[kind], reason);
 }

@@ -1,13 +1,14 @@
 /** Waits for the reply to a message. */
 
 import { ReplyError, ReplyTimeoutError } from "./errors.js";
+import { DROPPED_REPLY } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { newKey, type Call, type Transport } from "./transport.js";
 
 type Outcome = Schemas["MessageOutcomeView"];
 
-/** The longest that the hub lets a call wait. */
-export const MAX_WAIT_MS = 60_000;
+/** Proxies cut a silent connection, often after 30 or 60 seconds. */
+export const MAX_WAIT_MS = 25_000;
 /** Time for the hub to store a request, before it begins to wait for the reply. */
 const ACCEPT_MS = 3000;
 
@@ -33,7 +34,11 @@ export async function awaitReply(transport: Transport, send: Call, timeoutMs: nu
     const cause = body ? JSON.stringify(body) : (outcome.error_message ?? "no attempt succeeded");
     throw new ReplyError(`the request ended as ${outcome.status}: ${cause}`, outcome);
   }
-  if (body === undefined)
-    throw new ReplyError("the request was delivered, but its reply was cut off or over 64 KiB", outcome);
+  // A hub before 0.4 passes on what the consumer has recorded for a dropped reply.
+  if (body === undefined || JSON.stringify(body) === DROPPED_REPLY)
+    throw new ReplyError(
+      "the request was delivered, but its reply was cut off, not JSON, or over 64 KiB",
+      outcome,
+    );
   return body === "" ? null : body;
 }

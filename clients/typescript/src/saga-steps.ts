@@ -1,7 +1,8 @@
 /** A participant of sagas: the state table of its steps. */
 
 import type { Database } from "./database.js";
-import { encodeReply, Reject, requireSuccess, type Message, type SagaContext } from "./message.js";
+import { Reject, type Message, type SagaContext } from "./message.js";
+import { encodeReply, requireDone } from "./outcome.js";
 
 type StepRow =
   | { state: "new" | "compensated"; reply: string | null }
@@ -15,14 +16,16 @@ export async function runStep<Connection, Content>(
   saga: SagaContext,
   handler: (message: Message<Content>, connection: Connection) => unknown,
 ): Promise<unknown> {
-  async function act(row: StepRow, connection: Connection): Promise<StepRow> {
+  async function act(row: StepRow): Promise<StepRow> {
     if (row.state !== "new") return row;
-    await database.execute(connection, "SAVEPOINT hub_action", []);
     try {
-      return { state: "done", reply: encodeReply(message, await handler(message, connection)) };
+      // The compensation gets even a reply that is too long for the hub.
+      const reply = await database.transaction(async (savepoint) =>
+        encodeReply(message, await handler(message, savepoint), Infinity),
+      );
+      return { state: "done", reply };
     } catch (error) {
       if (!(error instanceof Reject)) throw error;
-      await database.execute(connection, "ROLLBACK TO SAVEPOINT hub_action", []);
       return { state: "refused", reply: error.message };
     }
   }
@@ -35,7 +38,7 @@ export async function runStep<Connection, Content>(
     if (row.state === "done") {
       // The hub lacks this reply if the action's response was lost.
       const replies = { ...saga.replies, [saga.step]: JSON.parse(row.reply) as unknown };
-      requireSuccess(message, await handler({ ...message, saga: { ...saga, replies } }, connection));
+      requireDone(await handler({ ...message, saga: { ...saga, replies } }, connection));
     }
     return { ...row, state: "compensated" };
   }
@@ -49,7 +52,7 @@ export async function runStep<Connection, Content>(
        ON CONFLICT (saga_id, step) DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING state, reply`,
       key,
     );
-    const after = await (saga.phase === "action" ? act : compensate)(before, connection);
+    const after = await (saga.phase === "action" ? act(before) : compensate(before, connection));
     const update = "UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?";
     await database.execute(connection, update, [after.state, after.reply, ...key]);
     return after;

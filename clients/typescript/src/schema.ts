@@ -69,6 +69,8 @@ export interface components {
       attempt?: number | null;
       /** @description Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`. */
       reply?: unknown;
+      /** @description The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say why. */
+      reply_dropped?: boolean;
     };
     /**
      * @description Messages that join a transaction.
@@ -794,6 +796,21 @@ export interface components {
        * @example ok
        */
       status: components["schemas"]["CheckStatus"] | string;
+    };
+    /** @description The check-backs that are due for a sender. */
+    CheckBackList: {
+      /** @description At most 1,000, oldest first. */
+      items: components["schemas"]["CheckBackView"][];
+    };
+    /** @description A held message that its sender has neither confirmed nor discarded in time. */
+    CheckBackView: {
+      /**
+       * Format: uuid
+       * @description The message.
+       */
+      message_id: string;
+      /** @description Its `check.path`. */
+      path: string;
     };
     /**
      * @description Where to ask a sender whether to deliver a message that it holds back.
@@ -2662,6 +2679,19 @@ export interface components {
       url?: string | null;
       /** @description Version of the service, for information. */
       version?: string | null;
+    };
+    /**
+     * @description A lease under which no work was begun.
+     * @example {
+     *       "attempt": 1
+     *     }
+     */
+    ReleaseInput: {
+      /**
+       * Format: int32
+       * @description The `attempt` of the message as you received it.
+       */
+      attempt: number;
     };
     /**
      * @description More time for a transaction.

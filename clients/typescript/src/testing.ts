@@ -2,6 +2,7 @@
 
 import { execFile, spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
+import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { isDeepStrictEqual, promisify } from "node:util";
@@ -111,11 +112,12 @@ export class HubServer {
 }
 
 function findProgram(): string {
+  if (process.env.MESSAGE_HUB_BIN) return process.env.MESSAGE_HUB_BIN;
+
+  // The ESM build has neither `require` nor `__dirname`.
+  const paths = [process.cwd(), ...(typeof __dirname === "string" ? [__dirname] : [])];
   try {
-    return (
-      process.env.MESSAGE_HUB_BIN ||
-      require.resolve("message-hub-server/bin/message-hub", { paths: [process.cwd(), __dirname] })
-    );
+    return createRequire(process.execPath).resolve("message-hub-server/bin/message-hub", { paths });
   } catch {
     return "message-hub";
   }

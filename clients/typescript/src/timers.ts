@@ -23,3 +23,16 @@ export function aborted(signal: AbortSignal): Promise<void> {
     else signal.addEventListener("abort", () => resolve(), { once: true });
   });
 }
+
+/** Like `work`, but rejects with the reason as soon as the signal aborts. */
+export async function unlessAborted<T>(work: Promise<T>, signal?: AbortSignal): Promise<T> {
+  let onAbort = () => {};
+  const abort = new Promise<never>((_, reject) => (onAbort = () => reject(signal?.reason as Error)));
+  if (signal?.aborted) onAbort();
+  signal?.addEventListener("abort", onAbort);
+  try {
+    return await Promise.race([abort, work]);
+  } finally {
+    signal?.removeEventListener("abort", onAbort);
+  }
+}

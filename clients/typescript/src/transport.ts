@@ -19,7 +19,7 @@ import {
   type Problem,
 } from "./errors.js";
 import { stringify } from "./json.js";
-import { DAY_MS, sleep } from "./timers.js";
+import { DAY_MS, sleep, unlessAborted } from "./timers.js";
 
 const INITIAL_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 2000;
@@ -43,6 +43,8 @@ interface FailedAttempt {
   mayHaveSucceeded: boolean;
   /** Absent if a retry would not help. */
   retryAfterMs?: number;
+  /** What the token function threw. */
+  tokenError?: Error;
 }
 
 /** An idempotency key. It begins with the time, which keeps the hub's index of keys compact. */
@@ -60,9 +62,9 @@ export function path(...segments: string[]): string {
 
 export class Transport {
   readonly logger: Logger;
+  readonly timeoutMs: number;
   readonly #urls: string[];
   readonly #token: NonNullable<ClientOptions["token"]>;
-  readonly #timeoutMs: number;
   /** The index of the node that is asked first. */
   #preferred = 0;
 
@@ -71,24 +73,25 @@ export class Transport {
     this.logger = logger;
     this.#urls = nodeUrls(url);
     this.#token = token ?? process.env.MESSAGE_HUB_TOKEN ?? "";
-    this.#timeoutMs = inRange("timeoutMs", timeoutMs, 1, DAY_MS);
+    this.timeoutMs = inRange("timeoutMs", timeoutMs, 1, DAY_MS);
   }
 
   async run<T>(method: string, target: string, call: Call = {}): Promise<T> {
-    const { idempotencyKey = newKey(), waitMs = 0, timeoutMs = this.#timeoutMs + waitMs, signal } = call;
+    const { waitMs = 0, timeoutMs = this.timeoutMs + waitMs, signal } = call;
+    const idempotencyKey = keyText(call.idempotencyKey ?? newKey());
     const body = call.body === undefined ? undefined : stringify(call.body);
     const nodes = this.#urls.length;
     const deadline = performance.now() + timeoutMs;
     // A node that hangs must leave time for the others.
-    const attemptMs = waitMs + Math.min(timeoutMs, this.#timeoutMs) / nodes;
+    const attemptMs = waitMs + Math.min(timeoutMs, this.timeoutMs) / nodes;
     let node = this.#preferred;
     let problem: Problem = {};
     let mayHaveSucceeded = false;
     let retryAfterMs = 0;
+    let tokenError: Error | undefined;
 
     for (let attempts = 1; !signal?.aborted; attempts++) {
       const headers = {
-        ...(await authorization(this.#token)),
         ...(body !== undefined && { "content-type": "application/json" }),
         "idempotency-key": encodeURI(idempotencyKey),
       };
@@ -98,9 +101,14 @@ export class Transport {
         body,
         redirect: "manual",
       });
-      const outcome = await attempt(request, Math.min(attemptMs, deadline - performance.now()), signal);
+      const outcome = await this.#authorizedAttempt(
+        request,
+        Math.min(attemptMs, deadline - performance.now()),
+        signal,
+      );
       if ("result" in outcome) return outcome.result as T;
 
+      tokenError = outcome.tokenError;
       mayHaveSucceeded ||= outcome.mayHaveSucceeded;
       // What another node has said tells more than a lost connection.
       if (outcome.problem.status || !problem.code) problem = outcome.problem;
@@ -127,8 +135,45 @@ export class Transport {
     if (mayHaveSucceeded && method !== "GET") {
       throw new UnknownOutcomeError(`the outcome is unknown: ${text}`, problem, idempotencyKey, options);
     }
-    throw new NotAcceptedError(text, problem, options);
+    throw tokenError ?? new NotAcceptedError(text, problem, options);
   }
+
+  /** Rejects for a malformed token, which no retry would help. */
+  async checkToken(): Promise<void> {
+    if (typeof this.#token === "string") await authorization(this.#token);
+  }
+
+  async #authorizedAttempt(
+    request: Request,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<{ result: unknown } | FailedAttempt> {
+    const isFunction = typeof this.#token === "function";
+    try {
+      const timeout = isFunction
+        ? AbortSignal.timeout(Math.ceil(Math.max(timeoutMs, MIN_ATTEMPT_MS)))
+        : undefined;
+      const headers = await unlessAborted(authorization(this.#token), timeout);
+      for (const [name, value] of Object.entries(headers)) request.headers.set(name, value);
+    } catch (error) {
+      if (!isFunction) throw error;
+      const problem = { detail: `the token function failed: ${String(error)}` };
+      return { problem, mayHaveSucceeded: false, retryAfterMs: 0, tokenError: error as Error };
+    }
+    return attempt(request, timeoutMs, signal);
+  }
+}
+
+/** Refuses a value whose text is the same for every call. */
+function keyText(key: unknown): string {
+  const text = String(key);
+  if (
+    typeof key === "boolean" ||
+    typeof key === "function" ||
+    (typeof key !== "string" && /^(NaN|Invalid Date|\[object .*)$/.test(text))
+  )
+    throw new TypeError("idempotencyKey must be a string");
+  return text;
 }
 
 function backoffMs(rounds: number): number {

@@ -9,7 +9,7 @@ import type { BranchCall } from "./participant.js";
 import type { Schemas } from "./schema.js";
 
 export type HubCall =
-  | { kind: "message"; message: Message }
+  | { kind: "message"; message: Omit<Message, "signal"> }
   | { kind: "branch"; call: BranchCall }
   | { kind: "checkBack"; messageId: string };
 

@@ -27,6 +27,12 @@ async function client(t, listeners, options) {
 for (const [failure, first, last, name] of [
   ["a refused connection", null, problem(401), "NotAcceptedError"],
   ["a node's 503", problem(503), problem(401), "NotAcceptedError"],
+  [
+    "a batch for a full backlog",
+    problem(422, "HUB-1209", { retry_after_ms: 1 }),
+    problem(401),
+    "NotAcceptedError",
+  ],
   ["429 and a web page", problem(429), page(200), "NotAcceptedError"],
   ["a cut connection", (request) => request.socket.destroy(), problem(401), "UnknownOutcomeError"],
   ["504", problem(504), problem(401), "UnknownOutcomeError"],
@@ -68,4 +74,9 @@ test("an abort has an unknown outcome only once the request is under way", async
   const options = { signal: controller.signal, idempotencyKey: "k" };
   await assert.rejects(hub.send("b", "t", 1, options), { name: "UnknownOutcomeError", idempotencyKey: "k" });
   await assert.rejects(hub.send("b", "t", 1, options), { name: "NotAcceptedError" });
+});
+
+test("a long wait consists of calls that a proxy does not cut", async (t) => {
+  const hub = await client(t, [({ url }, response) => response.end(JSON.stringify({ url }))]);
+  assert.match((await hub.waitForSaga("id", { timeoutMs: 3_600_000 })).url, /wait=25$/);
 });

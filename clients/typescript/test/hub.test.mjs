@@ -39,7 +39,7 @@ test("the client sends in every way", async () => {
   assert.equal(await hub.request("shop", "requested", 0), 0);
   await assert.rejects(hub.request("shop", "large", "x".repeat(70_000)), {
     name: "ReplyError",
-    messageStatus: "dead_letter",
+    messageStatus: "delivered",
   });
   await server.waitUntilIdle();
   assert.deepEqual(seen.sort(), ["committed", "large", "published", "requested", "sent"]);
@@ -95,6 +95,13 @@ test("a key names one message, whatever the order of the options", async () => {
   );
 });
 
+test("null is no idempotency key, and an object is refused", async () => {
+  const hub = await pullService("no-key");
+  const send = (idempotencyKey) => hub.send("no-key", "t", 1, { idempotencyKey });
+  assert.notEqual(await send(null), await send(null));
+  await assert.rejects(send({ id: 7 }), TypeError);
+});
+
 test("a request without a reply in time stays open", async () => {
   const hub = await pullService("slow");
   await assert.rejects(hub.request("slow", "t", 1, { timeoutMs: 3000 }), {
@@ -134,7 +141,15 @@ test("an outbox warns once if the hub cannot call its sender", async (t) => {
 
 test("content that JSON would empty is refused", async () => {
   const hub = server.client("a");
-  for (const value of [Promise.resolve(1), new Map([[1, 2]]), new Set([1]), NaN]) {
+  for (const value of [
+    Promise.resolve(1),
+    new Map([[1, 2]]),
+    new Set([1]),
+    NaN,
+    new Date(""),
+    /a/,
+    new Blob(["a"]),
+  ]) {
     await assert.rejects(hub.send("a", "t", { value }), TypeError);
     await assert.rejects(
       hub.transaction((transaction) => transaction.enlist("a", { value })),

@@ -1,7 +1,7 @@
-// Mistakes in setting up a receiver.
+// A receiver, its inbox and its database, without a hub.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 
 import express from "express";
@@ -24,13 +24,34 @@ test("a body parser in front of the receiver is named as the cause", async (t) =
   assert.match(await response.text(), /before express.json/);
 });
 
-test("a nested transaction of SQLite fails, and does not block the next", async () => {
+test("a transaction fails if the rollback of a nested one has undone its own statements", async () => {
   const database = new SQLiteDatabase(new Sqlite(":memory:"));
-  await assert.rejects(
-    database.transaction(() => database.transaction(() => {})),
-    /nested/,
-  );
-  assert.equal(await database.transaction(() => 7), 7);
+  const outer = database.transaction(async (db) => {
+    const steps = new EventEmitter();
+    const nested = database.transaction(() => {
+      steps.emit("begun");
+      return once(steps, "never");
+    });
+    await once(steps, "begun");
+    db.exec("CREATE TABLE orders (id)");
+    steps.emit("error", new Error("nested"));
+    await assert.rejects(nested, /nested/);
+  });
+  await assert.rejects(outer, /has ended/);
+});
+
+test("a prepared statement works in later transactions, but not between them", async () => {
+  const database = new SQLiteDatabase(new Sqlite(":memory:"));
+  const statement = await database.transaction((db) => db.prepare("SELECT 7").raw());
+  assert.throws(() => statement.get(), /has ended/);
+  assert.deepEqual(await database.transaction(() => statement.get()), [7]);
+});
+
+test("an inbox above its bytes drops old replies, but remembers their messages", () => {
+  const inbox = new MemoryInbox(10, 5000);
+  for (const id of "abc") inbox.set(id, "1".repeat(1000));
+  assert.match(inbox.get("a"), /dropped/);
+  assert.equal(inbox.get("b").length, 1000);
 });
 
 test("a full inbox forgets its oldest message", () => {

@@ -1,0 +1,77 @@
+/** Decides how a handler has ended, for push and pull. */
+
+import { types } from "node:util";
+
+import { AbortedError, currentAttempt } from "./attempt.js";
+import type { Logger } from "./config.js";
+import { stringify } from "./json.js";
+import { Reject, Retry, type Message } from "./message.js";
+
+export const NO_REPLY = "null";
+/** What an inbox records for a reply that the hub cannot take. Both SDKs read it. */
+export const DROPPED_REPLY = '{"hub_reply_dropped":true}';
+
+const MAX_REPLY_BYTES = 64 << 10;
+const MAX_REASON_CHARS = 1024;
+const MAX_DELAY_SECONDS = 43_200;
+
+/** What the hub is told. The sender can read it, so the details of a bug stay in the log. */
+export interface Failure {
+  kind: "rejected" | "retry" | "error";
+  reason: string;
+  /** Without it, the service's backoff applies. */
+  delaySeconds?: number;
+}
+
+/** The reply as JSON, or the failure. */
+export type Outcome = string | Failure;
+
+/** Logs what the handler has not asked for. */
+export function classify(id: string, error: unknown, logger: Logger): Failure {
+  const reason = failureReason(error);
+  if (error instanceof Reject) return { kind: "rejected", reason };
+  if (error instanceof AbortedError) {
+    logger.warn(`${id} is not done: ${reason}`);
+    if (!error.isCutOff) return { kind: "error", reason };
+  }
+  if (error instanceof Retry) {
+    const after = error.afterSeconds;
+    return {
+      kind: "retry",
+      reason,
+      delaySeconds: after && Math.ceil(Math.min(Math.max(after, 0), MAX_DELAY_SECONDS)),
+    };
+  }
+
+  logger.error(`the handler of ${id} failed`, error);
+  return { kind: "error", reason };
+}
+
+export function failureReason(error: unknown): string {
+  if (error instanceof Reject || error instanceof Retry)
+    return error.message.slice(0, MAX_REASON_CHARS).replace(/[\0\p{Surrogate}]/gu, "");
+  return `the handler threw ${error instanceof Error ? error.name : "an error"}`;
+}
+
+/** Throws if a function has returned an error, or work that is still to be done. */
+export function requireDone(result: unknown): void {
+  if (result instanceof Error || types.isNativeError(result)) throw result;
+  if (types.isGeneratorObject(result))
+    throw new TypeError("the function returned a generator, so its work is not done");
+}
+
+/** The result as JSON. One that cannot be sent is dropped, because a failure would repeat the work. */
+export function encodeReply(message: Message, result: unknown, maxBytes = MAX_REPLY_BYTES): string {
+  requireDone(result);
+  let cause = "it is over 64 KiB";
+  try {
+    const reply = stringify(result ?? null);
+    if (Buffer.byteLength(reply) <= maxBytes) return reply;
+  } catch (error) {
+    cause = String(error);
+  }
+
+  const logger = currentAttempt.getStore()?.logger ?? console;
+  logger.warn(`${message.id} is done, but its reply is dropped: ${cause}`);
+  return message.saga ? NO_REPLY : DROPPED_REPLY;
+}
