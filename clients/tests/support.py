@@ -87,7 +87,13 @@ def service(server, variant, folder, name=None, lease=60, **env):
     hub = server.client(name or unique_name())
     if "pull" in variant:
         hub.register(delivery={"mode": "pull"})
-    env |= {"SERVICE": hub.service, "SECRETS": f"{OLD_SECRET} {SECRET}", "LEASE": str(lease), **server.env}
+    env = {
+        "SERVICE": hub.service,
+        "SECRETS": f"{OLD_SECRET} {SECRET}",
+        "LEASE": str(lease),
+        **server.env,
+        **env,
+    }
     with program("service", variant, folder, **env) as process:
         process.name = hub.service
         if "pull" not in variant:
@@ -164,3 +170,27 @@ def message_leader(hub, data):
 def kill(pid):
     os.kill(pid, signal.SIGKILL)
     until(lambda: not Path(f"/proc/{pid}").exists())
+
+
+def effects(db):
+    return sorted(name for (name,) in db.execute("SELECT name FROM effects"))
+
+
+def ended(hub, message_id):
+    """A message, once it is no longer open."""
+
+    def read():
+        message = hub.call("GET", f"/messages/{message_id}?wait=20")
+        return message["status"] not in ("held", "pending", "retrying", "delivering") and message
+
+    return until(read)
+
+
+def statuses(hub, target):
+    return [message["status"] for message in hub.call("GET", f"/messages?target_service={target}")["items"]]
+
+
+def pull_service(server):
+    hub = server.client(unique_name())
+    hub.register(delivery={"mode": "pull"})
+    return hub

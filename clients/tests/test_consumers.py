@@ -1,10 +1,11 @@
 """Long jobs of consumers that run, stop and die."""
 
 import signal
+import time
 
 import pytest
 
-from support import service, until
+from support import ended, service, until
 
 pytestmark = pytest.mark.parametrize("variant", ["python:pull", "python:pull-async", "node:pull"])
 
@@ -30,6 +31,8 @@ def test_sigterm_finishes_short_jobs_and_returns_long_ones(server, hub, variant,
         consumer.expect("started long")
         consumer.terminate()
         assert hub.call("GET", f"/messages/{short}?wait=1")["status"] == "delivering"
+        # As `npm start` does, when the signal went to its process group.
+        consumer.terminate()
         (tmp_path / "short").touch()
         assert consumer.wait(60) == 0
     assert hub.call("GET", f"/messages/{short}")["status"] == "delivered"
@@ -47,3 +50,37 @@ def test_a_consumer_leases_only_as_many_messages_as_it_runs(server, hub, variant
         (tmp_path / "done").touch()
         until(lambda: hub.call("GET", backlog)["delivered_total"] == 20)
         assert consumer.output().count("started") == 20
+
+
+def test_a_message_that_arrives_after_sigterm_is_not_begun_and_uses_no_retry(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path) as consumer:
+        hub.request(consumer.name, "echo", 1, timeout=120)
+        consumer.terminate()
+        time.sleep(1)
+        sent = hub.send(consumer.name, "job", "late", max_retries=0)
+        assert consumer.wait(60) == 0
+        assert "started" not in consumer.output()
+    [returned] = hub.call("POST", f"/services/{consumer.name}/receive", {"wait_seconds": 20})["messages"]
+    assert returned["id"] == sent
+
+
+def test_a_consumer_adopts_the_new_lease_of_its_running_job(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path, lease=6) as consumer:
+        sent = hub.send(consumer.name, "job", "done", max_retries=1)
+        consumer.expect("started done")
+        hub.call("POST", f"/messages/{sent}/nack", {"attempt": 1, "delay_seconds": 0})
+
+        running = hub.call("GET", f"/messages/{sent}?wait=8")
+        assert (running["status"], running["retry_count"]) == ("delivering", 1)
+        (tmp_path / "done").touch()
+        assert ended(hub, sent)["status"] == "delivered"
+        assert consumer.output().count("started") == 1
+
+
+def test_a_handler_learns_that_its_lease_is_lost(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path, lease=6) as consumer:
+        sent = hub.send(consumer.name, "job", "never")
+        consumer.expect("started never")
+        hub.call("POST", f"/messages/{sent}/nack", {"attempt": 1, "reject": True})
+        consumer.expect("left never")
+        consumer.expect("is not done: the lease is lost")

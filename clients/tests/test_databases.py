@@ -3,75 +3,21 @@
 import json
 import signal
 import sqlite3
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from datetime import datetime, timezone
 from functools import partial
 
 import psycopg
 import pytest
-from owner import owner_label
 from standardwebhooks import Webhook
 
 from message_hub import ReplyError, RolledBackError
-from support import SECRET, http, record_delivery, run, service, unique_name, until
-
-
-@pytest.fixture(scope="module")
-def postgres():
-    login = [f"--env=POSTGRES_{name}=test" for name in ["USER", "PASSWORD", "DB"]]
-    container = run(
-        "docker",
-        "run",
-        "-d",
-        "--rm",
-        "--label",
-        owner_label(),
-        "-p",
-        "127.0.0.1::5432",
-        *login,
-        "message-hub/postgres:17",
-    )
-    try:
-        until(
-            lambda: (
-                subprocess.run(["docker", "exec", container, "pg_isready", "-qh", "127.0.0.1"]).returncode
-                == 0
-            )
-        )
-        yield f"postgresql://test:test@{run('docker', 'port', container, '5432')}/test"
-    finally:
-        run("docker", "rm", "--force", container)
-
-
-@pytest.fixture(params=["sqlite", "postgres"])
-def database(request, tmp_path):
-    """A connection to an empty database, and the environment with which a service uses it."""
-    if request.param == "sqlite":
-        connection, env = sqlite3.connect(tmp_path / "service.db", timeout=30, isolation_level=None), {}
-    else:
-        schema = unique_name()
-        url = f"{request.getfixturevalue('postgres')}?options=-csearch_path%3D{schema}"
-        connection, env = psycopg.connect(url, autocommit=True), {"POSTGRES": url}
-        connection.execute(f"CREATE SCHEMA {schema}")
-    with closing(connection):
-        connection.execute("CREATE TABLE effects (name TEXT)")
-        yield connection, env
-
-
-@pytest.fixture
-def db(database):
-    return database[0]
+from support import SECRET, effects, http, record_delivery, service, unique_name, until
 
 
 @pytest.fixture(params=["python:asgi", "node:express"])
 def start(request, server, database, tmp_path):
     return partial(service, server, request.param, tmp_path, **database[1])
-
-
-def effects(db):
-    return sorted(name for (name,) in db.execute("SELECT name FROM effects"))
 
 
 def signed(message_id, body):

@@ -1,11 +1,12 @@
 """What a handler gets, and what its result does: for each way to receive."""
 
+import json
 from datetime import datetime
 
 import pytest
 
 from message_hub import ReplyError
-from support import assert_sees_its_schedule, service
+from support import assert_sees_its_schedule, ended, http, service
 
 VARIANTS = [
     "python:asgi",
@@ -45,9 +46,26 @@ def test_the_result_is_the_reply_even_if_it_is_falsy(hub, target):
         assert hub.request(target, "echo", value) == value
 
 
-def test_a_reply_that_is_too_large_is_an_error_and_not_an_empty_reply(hub, target):
-    with pytest.raises(ReplyError, match="over 64 KiB"):
-        hub.request(target, "echo", "x" * 200_000)
+@pytest.mark.parametrize("message_type", ["large", "not-json"])
+def test_a_reply_that_cannot_be_sent_is_dropped_and_its_caller_is_told(hub, target, message_type):
+    with pytest.raises(ReplyError, match="not JSON, or over 64 KiB") as failure:
+        hub.request(target, message_type, None)
+    message = ended(hub, failure.value.message_id)
+    assert (message["status"], message["retry_count"], message["reply"]) == ("delivered", 0, {"status": 200})
+
+
+@pytest.mark.parametrize("message_type", ["generator", "error"])
+def test_a_returned_error_or_generator_is_a_failure(hub, target, message_type):
+    assert ended(hub, hub.send(target, message_type, None, max_retries=0))["reason"] == "exhausted"
+    assert hub.request(target, "echo", 1) == 1
+
+
+def test_an_integer_of_4400_digits_is_handled(server, hub, target):
+    message = {"sender_service": "a", "target_service": target, "message_type": "ignore", "content": None}
+    body = json.dumps(message).replace("null", "7" * 4400)
+    headers = {"Authorization": f"Bearer {server.token}", "Content-Type": "application/json"}
+    sent = http.post(f"{server.url}/api/v1/messages", content=body, headers=headers).json()
+    assert ended(hub, sent["id"])["status"] == "delivered"
 
 
 @pytest.mark.parametrize(("message_type", "reason"), [("reject", "no thanks"), ("unknown", "no handler")])

@@ -51,3 +51,11 @@ def test_the_python_sdk_installs_from_a_git_url(server, tmp_path):
 
 def test_the_installed_typescript_sdk_passes_its_own_tests():
     run("node", "--test", *PROJECT.glob("test/*.test.mjs"), cwd=PROJECT, env=USER_ENV)
+
+
+def test_an_esm_bundle_of_the_typescript_sdk_runs(server, tmp_path):
+    script = 'import { Hub } from "message-hub"; await new Hub({ service: "a" }).createTopic("bundled");'
+    options = ["--bundle", "--platform=node", "--format=esm", f"--outfile={tmp_path}/app.mjs"]
+    run(PROJECT / "node_modules/.bin/esbuild", *options, input=script, cwd=PROJECT)
+    run("node", tmp_path / "app.mjs", env=USER_ENV | server.env)
+    assert "bundled" in server.run("topics", "list")

@@ -10,12 +10,27 @@ import { Hub, Participant, PostgresDatabase, Receiver, Reject, Retry, SQLiteData
 import pg from "pg";
 
 const mode = process.argv[2];
-const hub = new Hub({ service: process.env.SERVICE });
-const pool = process.env.POSTGRES && new pg.Pool({ connectionString: process.env.POSTGRES });
+
+let requests = 0;
+
+function token() {
+  if (++requests === 1) console.log("calling the hub");
+  if (existsSync("token-fails")) {
+    console.log("token failed");
+    throw new Error("no token");
+  }
+  return existsSync("token-expired") ? "expired" : process.env.MESSAGE_HUB_TOKEN;
+}
+
+const hub = new Hub({ service: process.env.SERVICE, token });
+const pool =
+  process.env.POSTGRES &&
+  new pg.Pool({ connectionString: process.env.POSTGRES, max: 3, allowExitOnIdle: true });
 const database = pool
-  ? await PostgresDatabase.open(() => pool.connect())
+  ? await PostgresDatabase.open(pool)
   : new SQLiteDatabase(new Sqlite("service.db", { timeout: 30_000 }));
-const effect = (db, name) => db[pool ? "query" : "exec"](`INSERT INTO effects VALUES ('${name}')`);
+const execute = async (db, sql) => db[pool ? "query" : "exec"](sql);
+const effect = (db, name) => execute(db, `INSERT INTO effects VALUES ('${name}')`);
 
 const step = (name) => async (branch, db) => {
   await effect(db, name);
@@ -31,7 +46,13 @@ const participant = new Participant(database, {
   commit: step("commit"),
   abort: step("abort"),
 });
-const receiver = new Receiver({ secret: process.env.SECRETS.split(" "), database, participant });
+const handlerTimeoutMs = process.env.TIMEOUT && 1000 * process.env.TIMEOUT;
+const receiver = new Receiver({
+  secret: process.env.SECRETS.split(" "),
+  database,
+  participant,
+  handlerTimeoutMs,
+});
 let calls = 0;
 receiver.on("describe*", (message) => ({
   ...message,
@@ -42,6 +63,12 @@ receiver.on("describe*", (message) => ({
   call: ++calls,
 }));
 receiver.on("large", () => "x".repeat(70_000));
+receiver.on("not-json", () => ({ items: new Map([[1, 2]]) }));
+receiver.on("ignore", () => {});
+receiver.on("generator", function* () {
+  yield;
+});
+receiver.on("error", () => new Error());
 receiver.on("reject", () => new Reject("no thanks"));
 receiver.on("recover", async () => (await participant.recover(hub)).map((branch) => branch.transactionId));
 receiver.on("prune", () => database.prune());
@@ -56,6 +83,7 @@ receiver.on("fail-once", ({ attempt, content }) => {
 receiver.on("job", async ({ content, signal }) => {
   console.log(`started ${content}`);
   while (!existsSync(content) && !signal.aborted) await setTimeout(20);
+  console.log(`left ${content}`);
 });
 
 receiver.on(
@@ -87,6 +115,87 @@ receiver.on("outbox", async ({ content }) => {
     if (content.at === "error") throw new Reject("error");
   });
 });
+
+const ignore = () => {};
+
+receiver.on(
+  "nested",
+  database.once(async ({ id, content, attempt }) => {
+    const order = (name, options) =>
+      database.outbox(hub, async (db, outbox) => {
+        await effect(db, name);
+        outbox.send(content, name, null, options);
+      });
+    const undone = database.transaction(() => order("undone").then(() => Promise.reject(new Error())));
+    await Promise.all([undone.catch(ignore), order("order", { idempotencyKey: id })]);
+    if (attempt === 1) throw new Retry();
+  }),
+);
+
+receiver.on(
+  "own-commit",
+  database.once(async ({ content, attempt }, db) => {
+    await effect(db, "order");
+    await execute(db, content);
+    if (attempt === 1) throw new Retry();
+  }),
+);
+
+receiver.on("swallow", ({ content }) =>
+  database.transaction(async (db) => {
+    await effect(db, "before");
+    await execute(db, content).catch(ignore);
+    await effect(db, "after").catch(ignore);
+  }),
+);
+
+receiver.on("straggler", async () => {
+  let late;
+  await database
+    .transaction((db) => {
+      late = [() => effect(db, "late"), () => database.transaction((inner) => effect(inner, "late"))].map(
+        (work) => setTimeout(200).then(work),
+      );
+      return Promise.all([...late, Promise.reject(new Error())]);
+    })
+    .catch(ignore);
+  return (await Promise.allSettled(late)).map(({ status }) => status === "rejected");
+});
+
+receiver.on("slow", () =>
+  database
+    .transaction(async (db) => {
+      await effect(db, "slow");
+      await setTimeout(handlerTimeoutMs + 1000);
+    })
+    .finally(() => console.log("left slow")),
+);
+
+receiver.on("manual", ({ content }) =>
+  hub.outbox((outbox) =>
+    database
+      .transaction(async (db) => {
+        outbox.send(content.target, "mail", null);
+        await execute(db, `INSERT INTO hub_outbox (message_id) VALUES ('${await outbox.hold()}')`);
+        if (content.fail) throw new Error();
+      })
+      .catch(ignore),
+  ),
+);
+
+receiver.on(
+  "transfer",
+  database.once(async ({ content }, db) => {
+    await effect(db, `debit ${content}`);
+    await database.outbox(hub, (_, outbox) => outbox.send(hub.service, "credit", content));
+    await setTimeout(100);
+  }),
+);
+
+receiver.on(
+  "credit",
+  database.once(async ({ content }, db) => void (await effect(db, `credit ${content}`))),
+);
 
 if (mode === "pull") {
   await hub.consume(receiver, {

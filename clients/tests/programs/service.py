@@ -7,19 +7,38 @@ import signal
 import socket
 import sys
 import time
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from copy import copy
 from dataclasses import asdict
+from functools import cache
 from pathlib import Path
 
 from message_hub import AsyncHub, Hub, Participant, PostgresDatabase, Receiver, Reject, Retry, SQLiteDatabase
 
 mode = sys.argv[1]
-hub = Hub(os.environ["SERVICE"])
-if url := os.environ.get("POSTGRES"):
-    import psycopg
 
-    database = PostgresDatabase(lambda: psycopg.connect(url))
+
+@cache
+def announce():
+    say("calling the hub")
+
+
+def token():
+    announce()
+    if Path("token-fails").exists():
+        say("token failed")
+        raise OSError("no token")
+    return "expired" if Path("token-expired").exists() else os.environ["MESSAGE_HUB_TOKEN"]
+
+
+hub = Hub(os.environ["SERVICE"], token=token)
+if url := os.environ.get("POSTGRES"):
+    from psycopg_pool import ConnectionPool
+
+    database = PostgresDatabase(
+        ConnectionPool(url, min_size=1, max_size=3, open=True, kwargs={"autocommit": True}).connection
+    )
 else:
     database = SQLiteDatabase("service.db")
 
@@ -41,10 +60,17 @@ def step(name):
 
 
 participant = Participant(database, prepare=step("prepare"), commit=step("commit"), abort=step("abort"))
-receiver = Receiver(secret=os.environ["SECRETS"].split(), database=database, participant=participant)
+timeout = float(os.environ.get("TIMEOUT", 0)) or None
+receiver = Receiver(
+    secret=os.environ["SECRETS"].split(), database=database, participant=participant, handler_timeout=timeout
+)
 calls = itertools.count(1)
 receiver.on("describe*")(lambda message: asdict(message) | {"call": next(calls)})
 receiver.on("large")(lambda message: "x" * 70_000)
+receiver.on("not-json")(lambda message: {1})
+receiver.on("ignore")(lambda message: None)
+receiver.on("generator")(lambda message: (yield))
+receiver.on("error")(lambda message: OSError())
 receiver.on("reject")(lambda message: Reject("no thanks"))
 receiver.on("recover")(lambda message: [branch.transaction_id for branch in participant.recover(hub)])
 receiver.on("prune")(lambda message: database.prune())
@@ -64,14 +90,21 @@ def fail_once(message):
 
 def job(message):
     say(f"started {message.content}")
-    while not Path(message.content).exists():
-        time.sleep(0.02)
+    # The SDK must not take the return that follows for success.
+    with suppress(Exception):
+        while not Path(message.content).exists():
+            message.raise_if_aborted()
+            time.sleep(0.02)
+    say(f"left {message.content}")
 
 
 async def async_job(message):
     say(f"started {message.content}")
-    while not Path(message.content).exists():
-        await asyncio.sleep(0.02)
+    with suppress(Exception, asyncio.CancelledError):
+        while not Path(message.content).exists():
+            message.raise_if_aborted()
+            await asyncio.sleep(0.02)
+    say(f"left {message.content}")
 
 
 receiver.on("job")(async_job if mode == "pull-async" else job)
@@ -113,6 +146,82 @@ def with_outbox(message):
             raise Reject("error")
 
 
+def effect(db, name):
+    db.execute(f"INSERT INTO effects VALUES ('{name}')")
+
+
+@receiver.on("nested")
+@database.once
+def nested(message, _):
+    with suppress(KeyError), database.transaction():
+        with database.outbox(hub) as (db, outbox):
+            effect(db, "undone")
+            outbox.send(message.content, "undone", None)
+        raise KeyError
+    with database.outbox(hub) as (db, outbox):
+        effect(db, "order")
+        outbox.send(message.content, "mail", None, idempotency_key=message.id)
+    return Retry() if message.attempt == 1 else None
+
+
+@receiver.on("own-commit")
+@database.once
+def own_commit(message, db):
+    effect(db, "order")
+    db.execute(message.content)
+    return Retry() if message.attempt == 1 else None
+
+
+@receiver.on("swallow")
+def swallow(message):
+    with database.transaction() as db:
+        effect(db, "before")
+        with suppress(Exception):
+            db.execute(message.content)
+        with suppress(Exception):
+            effect(db, "after")
+
+
+@receiver.on("straggler")
+def straggler(message):
+    with suppress(KeyError), database.transaction() as db:
+        cursor = db.cursor()
+        raise KeyError
+    with ThreadPoolExecutor() as threads:
+        return [threads.submit(effect, late, "late").exception() is not None for late in (db, cursor)]
+
+
+@receiver.on("slow")
+def slow(message):
+    try:
+        with database.transaction() as db:
+            effect(db, "slow")
+            time.sleep(timeout + 1)
+    finally:
+        say("left slow")
+
+
+@receiver.on("manual")
+def manual(message):
+    with hub.outbox() as outbox, suppress(KeyError), database.transaction() as db:
+        outbox.send(message.content["target"], "mail", None)
+        db.execute(f"INSERT INTO hub_outbox (message_id) VALUES ('{outbox.hold()[0]}')")
+        if message.content["fail"]:
+            raise KeyError
+
+
+@receiver.on("transfer")
+@database.once
+def transfer(message, db):
+    effect(db, f"debit {message.content}")
+    with database.outbox(hub) as (_, outbox):
+        outbox.send(hub.service, "credit", message.content)
+    time.sleep(0.1)
+
+
+receiver.on("credit")(database.once(lambda message, db: effect(db, f"credit {message.content}")))
+
+
 def die_if(condition):
     if condition:
         os.kill(os.getpid(), signal.SIGKILL)
@@ -137,4 +246,4 @@ elif mode == "wsgi":
 elif mode == "pull":
     hub.consume(receiver, **options)
 else:
-    asyncio.run(AsyncHub(hub.service).consume(receiver, **options))
+    asyncio.run(AsyncHub(hub.service, token=token).consume(receiver, **options))
