@@ -31,9 +31,10 @@ def test_an_outbox_inside_once_joins_its_transaction(server, hub, start, db):
 
 def test_a_commit_inside_once_waits_for_the_end_of_the_handler(hub, start, db):
     with start() as target:
-        message = ended(hub, hub.send(target.name, "own-commit", "COMMIT"))
-    assert (message["status"], message["retry_count"]) == ("delivered", 1)
-    assert effects(db) == ["order"]
+        for sent in [hub.send(target.name, "own-commit", sql) for sql in ("COMMIT", "/* app */ end;")]:
+            message = ended(hub, sent)
+            assert (message["status"], message["retry_count"]) == ("delivered", 1)
+    assert effects(db) == ["order"] * 2
 
 
 @on_postgres

@@ -6,21 +6,47 @@ import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
+import psycopg
 import pytest
 
-from message_hub import AsyncHub, Hub, NotAcceptedError, Participant, Receiver, SQLiteDatabase
+from message_hub import (
+    AsyncHub,
+    Hub,
+    NotAcceptedError,
+    Participant,
+    PostgresDatabase,
+    Receiver,
+    SQLiteDatabase,
+)
 from message_hub._commits import databases
 from message_hub._participant import Branch, BranchCall
-from support import PROJECT, SECRET, Process, ended, program, pull_service, run, statuses, unique_name, until
+from support import (
+    PROJECT,
+    SECRET,
+    Process,
+    effects,
+    ended,
+    program,
+    pull_service,
+    run,
+    statuses,
+    unique_name,
+    until,
+)
+
+
+@pytest.fixture(autouse=True)
+def forget_databases():
+    """The outboxes of later tests would look into them."""
+    yield
+    databases.clear()
 
 
 @pytest.fixture
 def sqlite(tmp_path):
-    database = SQLiteDatabase(tmp_path / "db")
-    yield database
-    # The outboxes of later tests would look into it.
-    databases.discard(database)
+    return SQLiteDatabase(tmp_path / "db")
 
 
 def test_each_worker_of_a_preloaded_gunicorn_gets_its_own_replies(server, hub, tmp_path):
@@ -74,6 +100,7 @@ def test_a_lease_outlasts_a_handler_that_blocks_its_loop_and_its_executor(server
 
 def test_a_handler_that_exits_or_forgets_an_await_fails_only_its_message(server, hub):
     worker, receiver = pull_service(server).service, Receiver()
+    receiver.on("lazy")(lambda message: {"sent": (one for one in "ab")})
     receiver.on("exit")(lambda message: sys.exit(0))
 
     @receiver.on("async.*")
@@ -85,7 +112,7 @@ def test_a_handler_that_exits_or_forgets_an_await_fails_only_its_message(server,
         raise SystemExit if message.type == "async.exit" else asyncio.CancelledError
 
     server.consume(worker, receiver)
-    for message_type in ("exit", "async.exit", "async.cancelled", "async.unawaited"):
+    for message_type in ("lazy", "exit", "async.exit", "async.cancelled", "async.unawaited"):
         [attempt] = ended(hub, hub.send(worker, message_type, None, max_retries=0))["attempts"]
         assert attempt["response"].startswith("the handler raised")
 
@@ -125,6 +152,14 @@ def test_a_thread_that_has_timed_out_keeps_its_slot_and_its_work_counts(server, 
     stop.set()
 
 
+def test_a_thread_that_hangs_does_not_keep_its_message_from_a_retry(server, hub):
+    worker, receiver, finish = pull_service(server).service, Receiver(handler_timeout=2), threading.Event()
+    receiver.on("job")(lambda message: message.attempt > 1 or finish.wait(120))
+    server.consume(worker, receiver)
+    assert ended(hub, hub.send(worker, "job", None, max_retries=1))["status"] == "delivered"
+    finish.set()
+
+
 def test_a_lasting_refusal_ends_a_consumer(server, hub):
     worker, receiver, tokens = pull_service(server).service, Receiver(), [server.token]
     receiver.on("revoke")(lambda message: tokens.append("revoked"))
@@ -151,7 +186,7 @@ with stop_on_signal():
 def test_a_participant_that_returns_a_coroutine_does_not_vote(sqlite):
     steps = dict.fromkeys(["prepare", "commit", "abort"], lambda *_: asyncio.sleep(0))
     participant = Participant(sqlite, **steps)
-    with pytest.raises(TypeError, match="returned a coroutine"):
+    with pytest.raises(TypeError, match="a coroutine is no result"):
         participant._answer(BranchCall("prepare", Branch("t", "b", {}, {}), 1, ""))
 
 
@@ -166,3 +201,30 @@ def test_the_implicit_commits_of_sqlite3_wait_for_the_end_of_the_block(sqlite):
 
     with sqlite.transaction() as db:
         assert db.execute("SELECT n FROM t").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_leaving_a_generator_with_a_transaction_keeps_the_work_of_the_loop(sqlite, is_nested):
+    def rows():
+        with sqlite.transaction():
+            yield from range(5)
+
+    with sqlite.transaction() if is_nested else nullcontext():
+        for _ in rows():
+            with sqlite.transaction() as db:
+                db.execute("CREATE TABLE effects AS SELECT 'kept' AS name")
+            break
+
+    with sqlite.transaction() as db:
+        assert effects(db) == ["kept"]
+
+
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+def test_the_rollback_exception_of_psycopg_ends_only_its_own_block(database, db):
+    own = PostgresDatabase(lambda: psycopg.connect(database[1]["POSTGRES"]))
+    with own.transaction() as outer:
+        outer.execute("INSERT INTO effects VALUES ('outer')")
+        with own.transaction() as inner:
+            inner.execute(psycopg.sql.SQL("INSERT INTO effects VALUES ('inner'); COMMIT"))
+            raise psycopg.Rollback
+    assert effects(db) == ["outer"]

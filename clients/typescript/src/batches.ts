@@ -76,7 +76,10 @@ export class Outbox extends Batch {
       { body },
     );
     const ended = results.find(({ status }) => status !== "held");
-    if (ended) throw new NotAcceptedError(`an earlier message with this idempotency key is ${ended.status}`);
+    if (ended)
+      throw new NotAcceptedError(
+        `an earlier message with this idempotency key is ${ended.status}: use a new key, or none`,
+      );
     this.#ids = results.map(({ id }) => id);
     return [...this.#ids];
   }

@@ -5,7 +5,7 @@ import { randomUUID } from "node:crypto";
 import type { Outbox } from "./batches.js";
 import type { Hub } from "./hub.js";
 import { Reject, type Handler, type Message } from "./message.js";
-import { encodeReply } from "./outcome.js";
+import { awaitResult, encodeReply } from "./outcome.js";
 import { runStep } from "./saga-steps.js";
 import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
@@ -68,7 +68,7 @@ export abstract class Database<Connection> {
         );
         if (reply === "") throw new Reject(COMMITTED_EARLY);
         if (reply === null) {
-          reply = encodeReply(message, await handler(message, connection));
+          reply = encodeReply(message, await awaitResult(handler(message, connection)));
           await this.execute(connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", [
             reply,
             message.id,

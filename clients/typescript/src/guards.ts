@@ -8,7 +8,9 @@ import type { Scope } from "./scope.js";
 type Method = (...args: unknown[]) => unknown;
 type Wrapper = (original: Method, ...args: unknown[]) => unknown;
 
-const FINAL_COMMIT = /(^|;)\s*COMMIT(\s+(WORK|TRANSACTION))?[\s;]*$/i;
+/** After another statement, END may close the body of a trigger. */
+const FINAL_COMMIT =
+  /(?:^\s*(?:\/\*[^*]*\*\/\s*)?(?:COMMIT|END)|(;)\s*COMMIT)(?:\s+(?:WORK|TRANSACTION))?[\s;]*$/i;
 const FINAL_ROLLBACK = /(^|;)\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?[\s;]*$/i;
 
 export function guardPostgres<Client extends object>(client: Client, scope: Scope<Client>): Client {

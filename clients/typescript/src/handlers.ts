@@ -4,7 +4,7 @@ import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import type { Inbox } from "./inbox.js";
 import { Reject, type Handler, type Message } from "./message.js";
-import { classify, encodeReply, type Outcome } from "./outcome.js";
+import { awaitResult, classify, encodeReply, type Outcome } from "./outcome.js";
 import { unlessAborted } from "./timers.js";
 
 /** The type of the messages that `message-hub services test` sends. */
@@ -58,7 +58,7 @@ export class Handlers {
     if (recalled) return recalled;
 
     attempt.signal.throwIfAborted();
-    const result = await handler(message);
+    const result = await awaitResult(handler(message));
     attempt.throwIfInterrupted();
 
     const reply = encodeReply(message, result);

@@ -2,11 +2,16 @@
 
 import { types } from "node:util";
 
+/** A value stands for work that has not run, or not to its end. */
+export class NotAwaitedError extends TypeError {}
+
 /** Like `JSON.stringify`, but refuses what that would turn into `{}` or `null`. */
 export function stringify(body: unknown): string {
   return JSON.stringify(body, function (this: Record<string, unknown>, key, value: unknown) {
     const name = key || "the value";
-    if (types.isPromise(value)) throw new TypeError(`${name} is a promise: await it`);
+    if (types.isPromise(value)) throw new NotAwaitedError(`${name} is a promise: await it`);
+    if (types.isGeneratorObject(value))
+      throw new NotAwaitedError(`${name} is a generator: run it to its end`);
     // `value` is already the result of `toJSON`.
     if (value === null && types.isDate(this[key])) throw new TypeError(`${name} is an invalid date`);
     if (typeof value === "number" && !Number.isFinite(value))

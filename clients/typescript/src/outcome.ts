@@ -4,7 +4,7 @@ import { types } from "node:util";
 
 import { AbortedError, currentAttempt } from "./attempt.js";
 import type { Logger } from "./config.js";
-import { stringify } from "./json.js";
+import { NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, type Message } from "./message.js";
 
 export const NO_REPLY = "null";
@@ -53,6 +53,12 @@ export function failureReason(error: unknown): string {
   return `the handler threw ${error instanceof Error ? error.name : "an error"}`;
 }
 
+/** Awaits what a function has returned, even `items.map(async …)` without `Promise.all`. */
+export async function awaitResult(returned: unknown): Promise<unknown> {
+  const result: unknown = await returned;
+  return Array.isArray(result) && result.some(types.isPromise) ? Promise.all(result) : result;
+}
+
 /** Throws if a function has returned an error, or work that is still to be done. */
 export function requireDone(result: unknown): void {
   if (result instanceof Error || types.isNativeError(result)) throw result;
@@ -68,6 +74,7 @@ export function encodeReply(message: Message, result: unknown, maxBytes = MAX_RE
     const reply = stringify(result ?? null);
     if (Buffer.byteLength(reply) <= maxBytes) return reply;
   } catch (error) {
+    if (error instanceof NotAwaitedError) throw error;
     cause = String(error);
   }
 

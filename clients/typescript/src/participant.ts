@@ -5,7 +5,7 @@ import { HubError } from "./errors.js";
 import { errorResponse } from "./http.js";
 import type { Hub } from "./hub.js";
 import { Reject } from "./message.js";
-import { requireDone } from "./outcome.js";
+import { awaitResult, requireDone } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { path } from "./transport.js";
 
@@ -132,7 +132,7 @@ export class Participant<Connection, Own = Metadata> {
       await this.database.execute(connection, `DELETE FROM hub_branch ${ROW}`, key);
       return errorResponse(404, "no such branch");
     } else if (state === "prepared" && (phase === "commit" || phase === "abort")) {
-      requireDone(await this.steps[phase](branch, connection));
+      requireDone(await awaitResult(this.steps[phase](branch, connection)));
       state = phase === "commit" ? "committed" : "aborted";
     }
     const update = `UPDATE hub_branch SET state = ?, epoch = ?, reason = ? ${ROW}`;
@@ -146,7 +146,7 @@ export class Participant<Connection, Own = Metadata> {
   async #vote(branch: Branch<Own>): Promise<string | null> {
     try {
       await this.database.transaction(async (savepoint) => {
-        const result = await this.steps.prepare(branch, savepoint);
+        const result = await awaitResult(this.steps.prepare(branch, savepoint));
         requireDone(result === false ? new Reject("prepare returned false") : result);
       });
       return null;

@@ -2,7 +2,7 @@
 
 import type { Database } from "./database.js";
 import { Reject, type Message, type SagaContext } from "./message.js";
-import { encodeReply, requireDone } from "./outcome.js";
+import { awaitResult, encodeReply, requireDone } from "./outcome.js";
 
 type StepRow =
   | { state: "new" | "compensated"; reply: string | null }
@@ -21,7 +21,7 @@ export async function runStep<Connection, Content>(
     try {
       // The compensation gets even a reply that is too long for the hub.
       const reply = await database.transaction(async (savepoint) =>
-        encodeReply(message, await handler(message, savepoint), Infinity),
+        encodeReply(message, await awaitResult(handler(message, savepoint)), Infinity),
       );
       return { state: "done", reply };
     } catch (error) {
@@ -38,7 +38,7 @@ export async function runStep<Connection, Content>(
     if (row.state === "done") {
       // The hub lacks this reply if the action's response was lost.
       const replies = { ...saga.replies, [saga.step]: JSON.parse(row.reply) as unknown };
-      requireDone(await handler({ ...message, saga: { ...saga, replies } }, connection));
+      requireDone(await awaitResult(handler({ ...message, saga: { ...saga, replies } }, connection)));
     }
     return { ...row, state: "compensated" };
   }

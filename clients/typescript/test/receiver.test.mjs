@@ -1,8 +1,10 @@
 // A receiver, its inbox and its database, without a hub.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 
 import express from "express";
 import Sqlite from "libsql";
@@ -61,4 +63,23 @@ test("a full inbox forgets its oldest message", () => {
     [..."abc"].map((id) => inbox.get(id)),
     [undefined, "1", "1"],
   );
+});
+
+test("once awaits a returned list of promises, and fails for a promise elsewhere", async () => {
+  const database = new SQLiteDatabase(new Sqlite(":memory:"));
+  const late = (db) => setTimeout(20).then(() => db.prepare("SELECT 7 AS n").get().n);
+  assert.deepEqual(await database.once((_, db) => [late(db)])({ id: "a" }), [7]);
+  await assert.rejects(database.once(() => ({ work: setTimeout(1) }))({ id: "b" }), /await it/);
+});
+
+test("work outside the context of a transaction survives its rollback", async () => {
+  const outside = AsyncLocalStorage.snapshot();
+  const database = new SQLiteDatabase(new Sqlite(":memory:"));
+  let independent;
+  const failing = database.transaction(() => {
+    independent = outside(() => database.transaction(() => 7));
+    throw new Error("failed");
+  });
+  await assert.rejects(failing, /failed/);
+  assert.equal(await independent, 7);
 });

@@ -47,6 +47,10 @@ class Attempt:
     def elapsed(self) -> float:
         return time.monotonic() - self._started_at
 
+    @property
+    def is_overdue(self) -> bool:
+        return self._timeout is not None and self.elapsed >= self._timeout and not self._has_ended
+
     def abort(self, reason: AbortedError) -> None:
         """The first reason counts."""
         with suppress(InvalidStateError):
@@ -85,6 +89,6 @@ class Attempt:
         return work.result()
 
     def _reason(self) -> AbortedError | None:
-        if self._timeout is not None and self.elapsed >= self._timeout and not self._has_ended:
+        if self.is_overdue:
             self.abort(AbortedError(f"the handler timed out after {self._timeout} s"))
         return self._aborted.result() if self._aborted.done() else None

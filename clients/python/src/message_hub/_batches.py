@@ -104,7 +104,10 @@ class _HeldBatch(_Batch):
     def _on_held(self, response: Mapping[str, Any]) -> list[str]:
         for result in response["results"]:
             if result["status"] != "held":
-                raise NotAcceptedError(f"an earlier message with this idempotency key is {result['status']}")
+                raise NotAcceptedError(
+                    f"an earlier message with this idempotency key is {result['status']}:"
+                    " use a new key, or none"
+                )
         self._ids = [result["id"] for result in response["results"]]
         return list(self._ids)
 

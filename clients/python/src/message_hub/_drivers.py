@@ -21,7 +21,10 @@ PostgresConnectionT = TypeVar("PostgresConnectionT", bound=_PostgresConnection)
 
 _ENDED = "the transaction has ended"
 _NOT_COMMITTED = "cannot commit: the transaction has failed or ended inside its block"
-_FINAL_COMMIT = re.compile(r"(^|;)\s*COMMIT(\s+(WORK|TRANSACTION))?[\s;]*$", re.IGNORECASE)
+# After another statement, END may close the body of a function.
+_FINAL_COMMIT = re.compile(
+    r"(^\s*(/\*[^*]*\*/\s*)?(COMMIT|END)|;\s*COMMIT)(\s+(WORK|TRANSACTION))?[\s;]*$", re.IGNORECASE
+)
 
 
 class SQLiteDatabase(Database[sqlite3.Connection]):
@@ -114,8 +117,10 @@ class _Guard:
     def _call(self, method: str, /, *args: object, **kwargs: object) -> object:
         if not self._is_open():
             raise RuntimeError(_ENDED)
-        if method == "execute" and args and isinstance(args[0], str):
-            args = (_FINAL_COMMIT.sub("", args[0]), *args[1:])
+        if method == "execute" and args:
+            text = args[0].as_string(self._target) if hasattr(args[0], "as_string") else args[0]
+            if isinstance(text, str) and _FINAL_COMMIT.search(text):
+                args = (_FINAL_COMMIT.sub("", text), *args[1:])
 
         result = getattr(self._target, method)(*args, **kwargs)
         return _Guard(result, self._is_open) if method in ("execute", "cursor") else result

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import logging
 import re
+import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -33,6 +34,7 @@ class Handlers:
         self._inbox = inbox
         self._by_pattern: dict[str, Handler] = {}
         self._running: PerProcess[dict[str, Attempt]] = PerProcess(dict)
+        self._lock = PerProcess(threading.Lock)
 
     def __len__(self) -> int:
         return len(self._by_pattern)
@@ -107,14 +109,19 @@ class Handlers:
     @contextmanager
     def _exclusive(self, message: Message, attempt: Attempt) -> Iterator[None]:
         running = self._running.get()
-        if running.setdefault(message.id, attempt) is not attempt:
-            raise Retry("an earlier attempt is still running")
+        with self._lock.get():
+            # One that has timed out may hang for ever.
+            if message.id in running and not running[message.id].is_overdue:
+                raise Retry("an earlier attempt is still running")
+            running[message.id] = attempt
 
         token = current_attempt.set(attempt)
         try:
             yield
         finally:
-            del running[message.id]
+            with self._lock.get():
+                if running.get(message.id) is attempt:
+                    del running[message.id]
             current_attempt.reset(token)
             attempt.end()
 

@@ -2,8 +2,10 @@
 
 import inspect
 import json
+from concurrent.futures import Future
 from datetime import date
 from decimal import Decimal
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -11,6 +13,11 @@ from zoneinfo import ZoneInfo
 
 class NotAwaitedError(TypeError):
     """A value stands for work that has not run, or not to its end."""
+
+
+def refuse_unfinished(value: object) -> None:
+    if inspect.isawaitable(value) or isinstance(value, GeneratorType | AsyncGeneratorType | Future | map):
+        raise NotAwaitedError(f"a {type(value).__name__} is no result: await it, or run it to its end")
 
 
 def loads(text: str | bytes) -> Any:
@@ -37,6 +44,5 @@ def _encode(value: object) -> str:
         return str(value)
     if isinstance(value, date):
         return value.isoformat()
-    if inspect.iscoroutine(value):
-        raise NotAwaitedError(f"{value.__qualname__} was called, but not awaited")
+    refuse_unfinished(value)
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")

@@ -1,15 +1,12 @@
 """Decides how a handler has ended, for push and pull."""
 
-import inspect
 import logging
 import math
-from concurrent.futures import Future
 from dataclasses import dataclass
-from types import AsyncGeneratorType, GeneratorType
 from typing import Literal
 
 from ._attempt import AbortedError, CutOffError
-from ._json import NotAwaitedError, dumps
+from ._json import NotAwaitedError, dumps, refuse_unfinished
 from ._message import Message, Reject, Retry
 
 logger = logging.getLogger("message_hub")
@@ -60,8 +57,7 @@ def require_done(result: object) -> None:
     """Raises if a function has returned an error, or work that is still to be done."""
     if isinstance(result, BaseException):
         raise result
-    if inspect.isawaitable(result) or isinstance(result, GeneratorType | AsyncGeneratorType | Future | map):
-        raise NotAwaitedError(f"the function returned a {type(result).__name__}, so its work is not done")
+    refuse_unfinished(result)
 
 
 def encode_reply(message: Message, result: object, max_bytes: float = _MAX_REPLY_BYTES) -> str:

@@ -94,6 +94,8 @@ class Participant(Generic[ConnectionT]):
                 if call.phase == "status":
                     return self._status(call.branch, connection)
                 return self._advance(call, connection)
+            # Reached after `psycopg.Rollback`, which the block swallows.
+            raise Retry("the step was rolled back")
         except (Reject, Retry) as error:
             # As a 409, this would tell the hub that the branch has done the opposite.
             logger.warning(

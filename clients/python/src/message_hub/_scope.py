@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -26,6 +27,7 @@ class Scope:
     # Tasks, threads and forks inherit the context, but their savepoints would interleave with the owner's.
     owner: tuple[object, ...] = field(default_factory=_owner)
     is_open: bool = True
+    savepoints: int = 0
     before_commit: list[Callable[[], None]] = field(default_factory=list)
     after_commit: list[Callable[[], None]] = field(default_factory=list)
 
@@ -46,17 +48,25 @@ def enclosing_scope(database: object) -> Scope | None:
 def join_or_begin(database: object, begin: Callable[[], AbstractContextManager[Any]]) -> Iterator[Any]:
     """A savepoint in the enclosing transaction of this database, or else a transaction from `begin`."""
     if outer := enclosing_scope(database):
-        with _savepoint(outer.connection):
+        with _savepoint(outer):
             yield outer.connection
         return
 
     after_commit = []
+    closed = None
     with begin() as connection:
         scope = Scope(database, connection)
         # Never reset: FastAPI ends the block of a dependency in another context.
         _scopes.set((*open_scopes(), scope))
         try:
-            yield connection
+            try:
+                yield connection
+            except GeneratorExit as error:
+                # A loop has left a generator early, and the transactions in its body have joined this one.
+                if not scope.savepoints:
+                    raise
+                closed = error
+
             _require_running_attempt()
             for hook in scope.before_commit:
                 hook()
@@ -67,6 +77,8 @@ def join_or_begin(database: object, begin: Callable[[], AbstractContextManager[A
 
     for hook in after_commit:
         hook()
+    if closed:
+        raise closed
 
 
 def _require_running_attempt() -> None:
@@ -75,12 +87,24 @@ def _require_running_attempt() -> None:
 
 
 @contextmanager
-def _savepoint(connection: Any) -> Iterator[None]:
-    connection.execute("SAVEPOINT hub_nested")
+def _savepoint(scope: Scope) -> Iterator[None]:
+    scope.savepoints += 1
+    savepoint = f"SAVEPOINT hub_nested_{scope.savepoints}"
+    scope.connection.execute(savepoint)
     try:
         yield
-        connection.execute("RELEASE SAVEPOINT hub_nested")
-    except BaseException:
-        connection.execute("ROLLBACK TO SAVEPOINT hub_nested")
-        connection.execute("RELEASE SAVEPOINT hub_nested")
+        scope.connection.execute(f"RELEASE {savepoint}")
+    except GeneratorExit:
+        # A rollback would also undo what the loop over the generator has done.
         raise
+    except BaseException as error:
+        scope.connection.execute(f"ROLLBACK TO {savepoint}")
+        scope.connection.execute(f"RELEASE {savepoint}")
+        if not _is_deliberate_rollback(error):
+            raise
+
+
+def _is_deliberate_rollback(error: BaseException) -> bool:
+    """`psycopg.Rollback()` ends only the innermost block."""
+    psycopg = sys.modules.get("psycopg")
+    return psycopg is not None and isinstance(error, psycopg.Rollback) and error.transaction is None
