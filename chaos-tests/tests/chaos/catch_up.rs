@@ -268,7 +268,9 @@ fn an_emptied_node_rejoins_full_volumes_and_is_a_finding_while_it_lacks_room() -
     scenario::run_concurrently("catch-up-full", async |dir| {
         let megabytes = sizes::current().full_volume;
         let reserve = format!("messages.min_free_disk={}MiB", megabytes / 8);
-        let (_volumes, cluster) = volume::start_cluster(dir, 3, megabytes, &[&reserve]).await?;
+        // The backlog alone exceeds the default limit, which would delete after a minute what the ledger reads back.
+        let settings = [reserve.as_str(), "messages.retention_bytes=0"];
+        let (_volumes, cluster) = volume::start_cluster(dir, 3, megabytes, &settings).await?;
         let mut absence = Absence::begin(cluster).await?;
         set_delivery(&absence.cluster, "pause").await?;
         absence.store_megabytes((megabytes << 20) * 6 / 10 / 1_000_000).await?;
