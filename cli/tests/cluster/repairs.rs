@@ -12,13 +12,13 @@ use tempfile::TempDir;
 use crate::support::{Http, TestNode, shell, until};
 
 /// A node with the strict pull service `ledger`.
-struct Ledger {
+struct StrictService {
     node: TestNode,
     http: Http,
     folder: TempDir,
 }
 
-impl Ledger {
+impl StrictService {
     async fn start() -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         let ledger = Self {
@@ -73,7 +73,7 @@ fn update(content: u32, field: &str, value: impl Into<Value>) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrected_file_keeps_the_order_of_its_keys() -> anyhow::Result<()> {
-    let mut ledger = Ledger::start().await?;
+    let mut ledger = StrictService::start().await?;
 
     for (priority, is_valid, expected) in [(99, false, json!([0])), (1, true, json!([0, 1, 2]))] {
         let file = json!([
@@ -102,7 +102,7 @@ async fn a_corrected_file_keeps_the_order_of_its_keys() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_correction_that_cannot_take_the_place_of_its_original_is_refused() -> anyhow::Result<()> {
-    let mut ledger = Ledger::start().await?;
+    let mut ledger = StrictService::start().await?;
 
     let expiring = ledger.dead_head(update(0, "ttl_seconds", 8)).await?;
     until("the advice is to discard it", async || {
@@ -125,7 +125,7 @@ async fn a_correction_that_cannot_take_the_place_of_its_original_is_refused() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_correction_of_a_copy_keeps_its_topic() -> anyhow::Result<()> {
-    let mut ledger = Ledger::start().await?;
+    let mut ledger = StrictService::start().await?;
     ledger.run("topics create accounts").await?;
     ledger.run("topics subscribe accounts ledger").await?;
     let dead = ledger.dead_head(update(0, "target_service", "accounts")).await?;
@@ -140,7 +140,7 @@ async fn the_correction_of_a_copy_keeps_its_topic() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manifest_without_mode_and_ordering_resets_them() -> anyhow::Result<()> {
-    let mut ledger = Ledger::start().await?;
+    let mut ledger = StrictService::start().await?;
     std::fs::write(ledger.folder.path().join("hub.yaml"), "services: {ledger: {}}")?;
 
     ledger.run("apply -f DIR/hub.yaml").await?;
@@ -157,7 +157,7 @@ async fn a_restore_and_a_recovery_shorten_a_lease_of_twelve_hours() -> anyhow::R
         ("backup restore DIR/hub.backup", "restored", "cluster resume"),
         ("cluster recover --accept-loss", "data", "transactions resume"),
     ] {
-        let mut ledger = Ledger::start().await?;
+        let mut ledger = StrictService::start().await?;
         let path = format!("messages/{}", ledger.send_and_receive(update(0, "priority", 1)).await?);
         ledger.post(200, &format!("{path}/extend"), json!({"attempt": 1, "seconds": 43_200})).await?;
         ledger.run("backup save DIR/hub.backup").await?;

@@ -1,6 +1,6 @@
 /** Sends an instance's heartbeats in the background. */
 
-import { codes, HubError } from "./errors.js";
+import { codes, hasCode } from "./errors.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
 import { path, type Transport } from "./transport.js";
@@ -25,9 +25,8 @@ export function startHeartbeats(
     try {
       await transport.run("PUT", target, { timeoutMs: intervalMs, signal });
     } catch (error) {
-      const code = error instanceof HubError ? error.code : undefined;
-      if (code === codes.heartbeatUnknown || code === codes.noService) await register();
-      else if (code !== codes.heartbeatNotExpected && !signal.aborted) throw error;
+      if (hasCode(error, codes.heartbeatUnknown) || hasCode(error, codes.noService)) await register();
+      else if (!hasCode(error, codes.heartbeatNotExpected) && !signal.aborted) throw error;
     }
   }
 

@@ -21,7 +21,7 @@ use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::apply::{self, Effects, Load, MachineState, MessageLocations, WorkingSet, initial_summary};
+use super::apply::{self, BacklogSize, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
 use super::changes::ChangeSet;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
@@ -186,12 +186,12 @@ impl Writer {
     }
 
     /// What counts towards the limits of a target's backlog. Forces no commit.
-    pub(super) async fn load(&self, target: &ServiceName) -> Result<Load, DbError> {
+    pub(super) async fn load(&self, target: &ServiceName) -> Result<BacklogSize, DbError> {
         Ok(self.lock().await?.machine.load(target))
     }
 
     /// The dead letters that lock ordering keys, by target.
-    pub(super) async fn dead_heads(&self) -> Result<HashMap<ServiceName, Load>, DbError> {
+    pub(super) async fn dead_heads(&self) -> Result<HashMap<ServiceName, BacklogSize>, DbError> {
         Ok(self.lock().await?.machine.key_locks.dead_letters().clone())
     }
 

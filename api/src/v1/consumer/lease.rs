@@ -7,7 +7,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use hub_core::delivery::{Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome};
+use hub_core::delivery::{Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
@@ -104,10 +104,7 @@ pub(super) async fn release(
     unlock_key(&hub, id, &summary, attempt, deadline).await?;
 
     let settlement = find_lease(id, &summary, attempt)?.release(hub.clock.now());
-    if hub.store_call(deadline, hub.consumer_queue.settle_leases(vec![settlement], deadline)).await? != [true]
-    {
-        return Err(lease_lost(id, attempt));
-    }
+    settle(&hub, settlement, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -141,10 +138,7 @@ pub(super) async fn extend(
     let deadline = hub.deadline();
     let lease = find_lease(id, &read_own(&hub, &caller, id, deadline).await?, attempt)?;
     let until = hub.clock.now().plus(Duration::from_secs(seconds));
-    let settled = hub.consumer_queue.settle_leases(vec![lease.extend(until)], deadline);
-    if hub.store_call(deadline, settled).await? != [true] {
-        return Err(lease_lost(id, attempt));
-    }
+    settle(&hub, lease.extend(until), deadline).await?;
     Ok(Json(LeaseView { id, status: Status::Delivering.into(), retry_at: None, lease_until: Some(until) }))
 }
 
@@ -202,6 +196,14 @@ fn find_lease(id: MessageId, summary: &Summary, attempt: u32) -> Result<Consumer
         }
         Err(LeaseRefusal::Lost(status)) => Err(lease_lost(id, attempt).message_status(status.as_str())),
     }
+}
+
+/// Fails if the lease has ended since it was read.
+async fn settle(hub: &Hub, settlement: Settlement, deadline: Instant) -> Result<(), Problem> {
+    let (id, attempt) = (settlement.claim.message, settlement.claim.attempt);
+    let settled =
+        hub.store_call(deadline, hub.consumer_queue.settle_leases(vec![settlement], deadline)).await?;
+    if settled == [true] { Ok(()) } else { Err(lease_lost(id, attempt)) }
 }
 
 fn lease_lost(id: MessageId, attempt: u32) -> Problem {

@@ -16,14 +16,14 @@ use crate::problem::Problem;
 
 /// The message that a request sends again.
 #[derive(Clone, Copy)]
-pub(super) enum Original {
+pub(super) enum OriginalMessage {
     /// It stays as it is.
     Resent(MessageId),
     /// It is a dead letter, which the store discards in the same write.
     Replaced(MessageId),
 }
 
-impl Original {
+impl OriginalMessage {
     pub(super) fn from_params(params: &mut Params) -> Option<Self> {
         const ID: &str = "the id of a message";
         let resent = params.parsed("resends", ID).map(Self::Resent);

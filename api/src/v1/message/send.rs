@@ -17,7 +17,7 @@ use hub_core::port::{AcceptMode, Consistency, StoreError};
 use hub_types::message::MessageOutcomeView;
 use serde::Serialize;
 
-use super::original::Original;
+use super::original::OriginalMessage;
 use super::read::wait_for_end;
 use super::view::outcome_view;
 use crate::extract::{Caller, HalfClose, Params, Trace, idempotency_key, read_body};
@@ -100,7 +100,7 @@ pub(super) async fn send(
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS);
     let is_dry_run = params.flag("dry_run");
-    let original = Original::from_params(&mut params);
+    let original = OriginalMessage::from_params(&mut params);
     params.finish()?;
     let key = idempotency_key(&headers)?;
     let options = hub.options.get();

@@ -31,7 +31,7 @@ fn a_strict_subscriber_gets_each_key_whole_and_in_order_on_all_three_servers() -
 }
 
 async fn run(mut cluster: Cluster) -> anyhow::Result<()> {
-    let mut world = World { api: Api::new(&cluster)?, keys: Default::default(), seen: BTreeSet::new() };
+    let mut world = Scenario { api: Api::new(&cluster)?, keys: Default::default(), seen: BTreeSet::new() };
     let delivery = json!({ "mode": "pull", "ordering": "strict" });
     world.api.post("/services/register", &json!({ "name": "ledger", "delivery": delivery })).await?;
     // This keeps both settings.
@@ -45,7 +45,7 @@ async fn run(mut cluster: Cluster) -> anyhow::Result<()> {
         world.step(step).await.with_context(|| format!("in step {step}: {:#?}", world.keys))?;
         world.receive().await.with_context(|| format!("after step {step}: {:#?}", world.keys))?;
 
-        let has_blocked_key = world.keys.iter().any(|key| key.head == Head::Dead && key.open.len() > 1);
+        let has_blocked_key = world.keys.iter().any(|key| key.head == HeadState::Dead && key.open.len() > 1);
         if has_blocked_key && world.seen.insert("restart") {
             cluster.kill_all().await?;
             cluster.restart_all().await?;
@@ -71,7 +71,7 @@ async fn run(mut cluster: Cluster) -> anyhow::Result<()> {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-enum Head {
+enum HeadState {
     #[default]
     Waiting,
     Leased {
@@ -86,22 +86,22 @@ enum Head {
 
 /// What the hub should hold for a key. Messages are given by their paths.
 #[derive(Debug, Default)]
-struct Key {
+struct KeyModel {
     open: VecDeque<String>,
-    head: Head,
+    head: HeadState,
     held: Option<String>,
 }
 
-impl Key {
+impl KeyModel {
     fn end_head(&mut self) {
         self.open.pop_front();
-        self.head = Head::Waiting;
+        self.head = HeadState::Waiting;
     }
 }
 
-struct World {
+struct Scenario {
     api: Api,
-    keys: [Key; KEYS],
+    keys: [KeyModel; KEYS],
     seen: BTreeSet<&'static str>,
 }
 
@@ -112,7 +112,7 @@ fn message(target: &str, key: usize, step: u64) -> Value {
     })
 }
 
-impl World {
+impl Scenario {
     async fn subscribe(&self) -> anyhow::Result<()> {
         self.api.put("/topics/accounts").await?;
         self.api.put("/topics/accounts/subscriptions/ledger").await
@@ -203,51 +203,51 @@ impl World {
         let id = head.trim_start_matches("/messages/");
 
         match (key.head, choice % 12) {
-            (Head::Leased { attempt }, 0..=3) => {
+            (HeadState::Leased { attempt }, 0..=3) => {
                 api.post(&format!("{head}/nack"), &json!({ "attempt": attempt, "reject": true })).await?;
-                key.head = Head::Dead;
+                key.head = HeadState::Dead;
             }
-            (Head::Leased { attempt }, 4) => {
+            (HeadState::Leased { attempt }, 4) => {
                 // The next receive waits for the expiry.
                 api.post(&format!("{head}/extend"), &json!({ "attempt": attempt, "seconds": 1 })).await?;
-                key.head = Head::Waiting;
+                key.head = HeadState::Waiting;
             }
-            (Head::Leased { attempt: attempt @ 2.. }, _) => {
+            (HeadState::Leased { attempt: attempt @ 2.. }, _) => {
                 api.post(&format!("{head}/ack"), &json!({ "attempt": attempt - 1 })).await?;
-                key.head = Head::AckedLate { attempt };
+                key.head = HeadState::AckedLate { attempt };
                 seen.insert("late ack");
             }
-            (Head::AckedLate { attempt }, 0..=5) => {
+            (HeadState::AckedLate { attempt }, 0..=5) => {
                 let nack = api
                     .call(Method::POST, &format!("{head}/nack"), Some(&json!({ "attempt": attempt })))
                     .await?;
                 ensure!(nack.body["message_status"] == "delivered", "{nack:?}");
                 key.end_head();
             }
-            (Head::Leased { attempt } | Head::AckedLate { attempt }, _) => {
+            (HeadState::Leased { attempt } | HeadState::AckedLate { attempt }, _) => {
                 api.post("/messages/ack", &json!({ "ids": [id], "attempts": [attempt] })).await?;
                 key.end_head();
             }
-            (Head::Dead, 0..=3) => {
+            (HeadState::Dead, 0..=3) => {
                 api.call(Method::DELETE, &format!("/dead-letters/{id}"), None).await?.success()?;
                 key.end_head();
                 seen.insert("discard");
             }
-            (Head::Dead, 4..=7) => {
+            (HeadState::Dead, 4..=7) => {
                 let correction =
                     api.post(&format!("/messages?replaces={id}"), &message("ledger", index, step)).await?;
                 key.end_head();
                 key.open.push_front(message_path(&correction.body)?);
                 seen.insert("correction");
             }
-            (Head::Dead, _) => self.replay_all().await?,
-            (Head::Waiting, _) => {}
+            (HeadState::Dead, _) => self.replay_all().await?,
+            (HeadState::Waiting, _) => {}
         }
         Ok(())
     }
 
     async fn replay_all(&mut self) -> anyhow::Result<()> {
-        let dead: Vec<_> = self.keys.iter_mut().filter(|key| key.head == Head::Dead).collect();
+        let dead: Vec<_> = self.keys.iter_mut().filter(|key| key.head == HeadState::Dead).collect();
         let blocked = self.api.get("/services/ledger/blocked-keys").await?;
         let listed =
             blocked["items"].as_array().into_iter().flatten().filter(|key| key["cause"] == "dead_letter");
@@ -267,14 +267,14 @@ impl World {
         })
         .await?;
 
-        dead.into_iter().for_each(|key| key.head = Head::Waiting);
+        dead.into_iter().for_each(|key| key.head = HeadState::Waiting);
         self.seen.insert("replay");
         Ok(())
     }
 
     /// Receives until each head that waits has arrived, and fails on any other message.
     async fn receive(&mut self) -> anyhow::Result<()> {
-        let is_due = |key: &Key| key.head == Head::Waiting && !key.open.is_empty();
+        let is_due = |key: &KeyModel| key.head == HeadState::Waiting && !key.open.is_empty();
         loop {
             let wait_seconds = if self.keys.iter().any(is_due) { 12 } else { 0 };
             let body = json!({ "max": 100, "lease_seconds": 300, "wait_seconds": wait_seconds });
@@ -286,7 +286,7 @@ impl World {
                 let key =
                     &mut self.keys[message["ordering_key"].as_str().context("a key")?.parse::<usize>()?];
                 ensure!(is_due(key) && key.open[0] == message_path(message)?, "out of turn: {message}");
-                key.head = Head::Leased { attempt: message["attempt"].as_u64().context("an attempt")? };
+                key.head = HeadState::Leased { attempt: message["attempt"].as_u64().context("an attempt")? };
             }
             if !self.keys.iter().any(is_due) {
                 return Ok(());

@@ -34,6 +34,7 @@ TABLES = {
     "hub_saga_step": "saga_id TEXT, step TEXT, state TEXT NOT NULL, reply TEXT, PRIMARY KEY (saga_id, step)",
 }
 
+_INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)"
 _COMMITTED_EARLY = (
     "an earlier attempt committed by itself, and did not finish: check its work, and delete its row in"
     " hub_inbox before a replay"
@@ -120,12 +121,12 @@ class Database(ABC, Generic[ConnectionT]):
     def _hold(self, connection: ConnectionT, outbox: Outbox) -> None:
         for message_id in outbox.hold():
             # Fails if a check-back came first, and has dropped the message.
-            self._query(connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", message_id)
+            self._query(connection, _INSERT_OUTBOX, message_id)
 
     def _hold_at_commit(self, scope: Scope, outbox: Outbox) -> None:
         # The row is gone by then if any savepoint around the outbox is rolled back.
         marker = str(uuid.uuid4())
-        self._query(scope.connection, "INSERT INTO hub_outbox (message_id) VALUES (?)", marker)
+        self._query(scope.connection, _INSERT_OUTBOX, marker)
 
         def hold() -> None:
             if self._query(

@@ -22,7 +22,11 @@ def refuse_unfinished(value: object) -> None:
 
 def loads(text: str | bytes) -> Any:
     """An integer with more digits than Python converts becomes a `Decimal`."""
-    return json.loads(text, parse_int=_parse_int)
+    try:
+        return json.loads(text)
+    except ValueError:
+        # Only now, because the hook costs a call for each integer.
+        return json.loads(text, parse_int=_parse_int)
 
 
 def _parse_int(digits: str) -> int | Decimal:

@@ -13,7 +13,7 @@ use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::Effects;
-use super::key_locks::{KeyLocks, Load};
+use super::key_locks::{BacklogSize, KeyLocks};
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
@@ -287,10 +287,10 @@ impl MachineState {
     }
 
     /// What counts towards the limits of a target's backlog.
-    pub(in crate::sqlite) fn load(&self, target: &ServiceName) -> Load {
+    pub(in crate::sqlite) fn load(&self, target: &ServiceName) -> BacklogSize {
         let open = self.backlog.get(target).copied().unwrap_or_default();
         let dead = self.key_locks.dead_letters().get(target).copied().unwrap_or_default();
-        Load { count: open.depth + dead.count, bytes: open.bytes + dead.bytes }
+        BacklogSize { count: open.depth + dead.count, bytes: open.bytes + dead.bytes }
     }
 
     /// Records that a message of the target now waits, until `due` and then in the queue.

@@ -10,7 +10,7 @@ use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits}
 use hub_core::time::Timestamp;
 
 use super::applier::Applier;
-use super::key_locks::Load;
+use super::key_locks::BacklogSize;
 use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
@@ -61,7 +61,7 @@ impl Applier<'_> {
             .or_else(|| {
                 trimmed.contains(&message.id).then(|| Ok(accepted(message, message.created_at, false)))
             })
-            .or_else(|| self.check_new(message, limits, Load::default()).map(Err));
+            .or_else(|| self.check_new(message, limits, BacklogSize::default()).map(Err));
         match result {
             None => {
                 self.effects.record_inserted(self.node, &item);
@@ -93,7 +93,7 @@ impl Applier<'_> {
             }
             let key = message.idempotency.as_ref();
             let earlier = key.and_then(|key| keys.get(&(&key.caller, &key.key)).map(|first| (key, first)));
-            let before: Load = pending.get(&message.target).copied().unwrap_or_default();
+            let before: BacklogSize = pending.get(&message.target).copied().unwrap_or_default();
             let rejection = match (self.check_duplicate(message), earlier) {
                 (Some(result), _) => result.err(),
                 (None, Some((key, first))) => (*first != key.fingerprint).then_some(AcceptRefusal::KeyReused),
@@ -104,7 +104,7 @@ impl Applier<'_> {
                         keys.extend(key.map(|key| ((&key.caller, &key.key), key.fingerprint)));
                         if message.hold.is_none() {
                             let bytes = before.bytes + message.bytes();
-                            pending.insert(&message.target, Load { count: before.count + 1, bytes });
+                            pending.insert(&message.target, BacklogSize { count: before.count + 1, bytes });
                         }
                     }
                     rejection
@@ -141,7 +141,12 @@ impl Applier<'_> {
     }
 
     /// Why a new message cannot be accepted after those in `before`.
-    fn check_new(&self, message: &NewMessage, limits: &BacklogLimits, before: Load) -> Option<AcceptRefusal> {
+    fn check_new(
+        &self,
+        message: &NewMessage,
+        limits: &BacklogLimits,
+        before: BacklogSize,
+    ) -> Option<AcceptRefusal> {
         if message.replaces().is_some_and(|dead| self.status(dead) != Some(Status::DeadLetter)) {
             return Some(AcceptRefusal::NotReplaceable);
         }

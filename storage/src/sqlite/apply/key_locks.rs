@@ -10,7 +10,7 @@ use crate::sqlite::table::key_locks::KeyLock;
 
 /// A number of messages, and their size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::sqlite) struct Load {
+pub(in crate::sqlite) struct BacklogSize {
     pub(in crate::sqlite) count: u64,
     pub(in crate::sqlite) bytes: u64,
 }
@@ -20,7 +20,7 @@ pub(in crate::sqlite) struct Load {
 pub(in crate::sqlite) struct KeyLocks {
     by_id: BTreeMap<MessageId, KeyLock>,
     keys: HashSet<TargetKey>,
-    dead_letters: HashMap<ServiceName, Load>,
+    dead_letters: HashMap<ServiceName, BacklogSize>,
 }
 
 impl KeyLocks {
@@ -33,7 +33,7 @@ impl KeyLocks {
     }
 
     /// The dead letters that lock keys, by target.
-    pub(in crate::sqlite) const fn dead_letters(&self) -> &HashMap<ServiceName, Load> {
+    pub(in crate::sqlite) const fn dead_letters(&self) -> &HashMap<ServiceName, BacklogSize> {
         &self.dead_letters
     }
 

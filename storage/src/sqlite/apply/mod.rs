@@ -33,7 +33,7 @@ use super::error::DbError;
 use super::write_connection::WriteConnection;
 
 pub(super) use applier::MachineState;
-pub(super) use key_locks::{KeyLocks, Load};
+pub(super) use key_locks::{BacklogSize, KeyLocks};
 pub(super) use overlay::{MessageLocations, initial_summary};
 pub(super) use working_set::WorkingSet;
 

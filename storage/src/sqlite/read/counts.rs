@@ -10,7 +10,7 @@ use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 
 use super::Reader;
-use crate::sqlite::apply::Load;
+use crate::sqlite::apply::BacklogSize;
 use crate::sqlite::column;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog;
@@ -44,7 +44,7 @@ static BACKLOG: LazyLock<String> = LazyLock::new(|| {
 
 fn read_backlog(
     row: &SqliteRow,
-    dead_heads: &HashMap<ServiceName, Load>,
+    dead_heads: &HashMap<ServiceName, BacklogSize>,
 ) -> Result<(ServiceName, Backlog), DbError> {
     let (target, counters) = backlog::read(row)?;
     let waiting = column::optional_time(row, "oldest_waiting")?;
@@ -96,12 +96,12 @@ impl Reader {
     }
 
     /// What counts towards the limits of a target's backlog. Forces no commit.
-    pub(in crate::sqlite) async fn load(&self, target: &ServiceName) -> Result<Load, DbError> {
-        let Some(writer) = &self.writer else { return Ok(Load::default()) };
+    pub(in crate::sqlite) async fn load(&self, target: &ServiceName) -> Result<BacklogSize, DbError> {
+        let Some(writer) = &self.writer else { return Ok(BacklogSize::default()) };
         writer.load(target).await
     }
 
-    async fn dead_heads(&self) -> Result<HashMap<ServiceName, Load>, DbError> {
+    async fn dead_heads(&self) -> Result<HashMap<ServiceName, BacklogSize>, DbError> {
         let Some(writer) = &self.writer else { return Ok(HashMap::new()) };
         writer.dead_heads().await
     }
