@@ -3,8 +3,10 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setMaxListeners } from "node:events";
 
+import { StackMarker } from "./async-stack.js";
 import type { Logger } from "./config.js";
-import { Retry, type Message } from "./message.js";
+import { fromEnvelope, Retry, type Envelope, type Message } from "./message.js";
+import { unlessAborted } from "./timers.js";
 
 /** The attempt has ended before its handler. */
 export class AbortedError extends Retry {
@@ -17,8 +19,10 @@ export class AbortedError extends Retry {
   }
 }
 
-/** The attempt whose handler runs this code. */
-export const currentAttempt = new AsyncLocalStorage<Attempt>();
+/** The attempt whose handler has started this code. */
+export const currentAttempt = new AsyncLocalStorage<Attempt | undefined>();
+
+const byMessage = new WeakMap<Message, Attempt>();
 
 export class Attempt {
   readonly #controller = new AbortController();
@@ -26,10 +30,14 @@ export class Attempt {
   readonly startedAt = performance.now();
   /** As the handler gets it. */
   readonly message: Message;
+  /** The topic, or else the service. */
+  readonly destination: string | undefined;
+  readonly #marker = new StackMarker();
+  #timeoutMs: number | undefined;
   #isSignalUsed = false;
 
   constructor(
-    message: Omit<Message, "signal">,
+    envelope: Envelope,
     readonly logger: Logger,
   ) {
     // Each open transaction listens.
@@ -39,11 +47,50 @@ export class Attempt {
       return this.signal;
     };
     this.message = {
-      ...message,
+      ...fromEnvelope(envelope),
       get signal() {
         return useSignal();
       },
     };
+    this.destination = envelope.topic ?? envelope.target_service;
+    byMessage.set(this.message, this);
+  }
+
+  /** A shared queue may pass a message on in the context of another one. */
+  static of(message: Message): Attempt | undefined {
+    return byMessage.get(message) ?? currentAttempt.getStore();
+  }
+
+  /** The attempt that limits the caller. A timer or a queue outlives an aborted attempt that has started it. */
+  static async ofCaller(): Promise<Attempt | undefined> {
+    const attempt = currentAttempt.getStore();
+    if (!attempt?.signal.aborted) return attempt;
+    return (await attempt.#marker.relationOfCaller()) === "unknown" ? undefined : attempt;
+  }
+
+  /** Rejects when the attempt is aborted, at the latest: a promise that hangs holds no slot. */
+  async run<T>(work: () => Promise<T>, timeoutMs: number | undefined): Promise<T> {
+    this.#timeoutMs = timeoutMs;
+    const timer = timeoutMs && setTimeout(() => this.#timeOut(), timeoutMs);
+    try {
+      return await unlessAborted(
+        currentAttempt.run(this, () => this.#marker.run(work)),
+        this.signal,
+      );
+    } finally {
+      clearTimeout(timer);
+      this.#timeoutMs = undefined;
+    }
+  }
+
+  /** Reads the clock, because no timer fires while a handler blocks the event loop. */
+  throwIfAborted(): void {
+    if (this.#timeoutMs && performance.now() - this.startedAt > this.#timeoutMs) this.#timeOut();
+    this.signal.throwIfAborted();
+  }
+
+  #timeOut(): void {
+    this.abort(new AbortedError(`the handler timed out after ${this.#timeoutMs} ms`));
   }
 
   abort(reason: AbortedError): void {

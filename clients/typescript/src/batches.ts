@@ -3,15 +3,17 @@
 import { mayConfirm } from "./commits.js";
 import { codes, hasCode, NotAcceptedError } from "./errors.js";
 import { stringify } from "./json.js";
-import { toInput, type MessageOptions } from "./message.js";
+import { commonDestination, toInput, type MessageOptions } from "./message.js";
 import type { Schemas } from "./schema.js";
-import { path, type Transport } from "./transport.js";
+import { traceSend } from "./tracing.js";
+import { newKey, path, type Transport } from "./transport.js";
+import { warnOnce } from "./warnings.js";
 
 /** Only the local commit lies between the hold and the confirmation, so the hub can ask soon. */
 export const CHECK_BACK = { check: { path: "/outbox/check" }, check_after_seconds: 10 };
 
 abstract class Batch {
-  protected readonly messages: object[] = [];
+  protected readonly messages: Schemas["MessageInput"][] = [];
   protected isClosed = false;
 
   constructor(protected readonly sender: string) {}
@@ -69,12 +71,14 @@ export class Outbox extends Batch {
     this.requireOpen();
     this.isClosed = true;
     if (this.messages.length === 0) return [];
-    const body = { messages: this.messages.map((message) => ({ ...message, ...CHECK_BACK })) };
-    const { results } = await this.transport.run<{ results: Schemas["AcceptedView"][] }>(
-      "POST",
-      "/messages/batch?hold=true&atomic=true",
-      { body },
-    );
+
+    if (this.messages.some((message) => message.ordering_key))
+      warnOnce(
+        this.transport.logger,
+        `held messages of ${this.sender} do not keep the order of their key across a crash: use \`outgoing\``,
+      );
+
+    const results = await traceSend(commonDestination(this.messages), () => this.#holdAll());
     const ended = results.find(({ status }) => status !== "held");
     if (ended)
       throw new NotAcceptedError(
@@ -82,6 +86,31 @@ export class Outbox extends Batch {
       );
     this.#ids = results.map(({ id }) => id);
     return [...this.#ids];
+  }
+
+  /** Replaces the messages of an earlier attempt that a check-back has cancelled. */
+  async #holdAll(): Promise<Schemas["AcceptedView"][]> {
+    const messages = this.messages.map((message) => ({ ...message, ...CHECK_BACK }));
+    const call = { body: { messages }, idempotencyKey: newKey() };
+
+    for (;;) {
+      const { results } = await this.transport.run<{ results: Schemas["AcceptedView"][] }>(
+        "POST",
+        "/messages/batch?hold=true&atomic=true",
+        call,
+      );
+
+      let mustRepeat = false;
+      for (const [index, { id, status }] of results.entries()) {
+        const message = messages[index];
+        if (status !== "cancelled" || !message?.idempotency_key) continue;
+
+        // Every attempt derives the same key, so only one of them can send the message.
+        message.idempotency_key = `after-${id}`;
+        mustRepeat = true;
+      }
+      if (!mustRepeat) return results;
+    }
   }
 
   /**
@@ -112,7 +141,7 @@ export class Outbox extends Batch {
   /** @internal */
   async confirmIfCommitted(): Promise<void> {
     const [id] = this.#ids;
-    if (id && (await mayConfirm(id, this.transport.logger))) await this.confirm();
+    if (id && (await mayConfirm(id, this.sender, this.transport.logger))) await this.confirm();
   }
 
   /** @internal */

@@ -3,6 +3,7 @@
 import type { Logger } from "./config.js";
 import type { Database } from "./database.js";
 import { unlessAborted } from "./timers.js";
+import { warnOnce } from "./warnings.js";
 
 /** The application may hold the lock, or the last connection of the pool, that the read waits for. */
 const READ_MS = 3000;
@@ -15,9 +16,15 @@ export function trackDatabase(database: Database<unknown>): void {
 }
 
 /** Without any database, only the application's word is left. */
-export async function mayConfirm(messageId: string, logger: Logger): Promise<boolean> {
+export async function mayConfirm(messageId: string, sender: string, logger: Logger): Promise<boolean> {
   const open = databases.flatMap((reference) => reference.deref() ?? []);
-  if (open.length === 0) return true;
+  if (open.length === 0) {
+    warnOnce(
+      logger,
+      `${sender} has no \`database\`, so its outbox cannot see whether you have committed: create one, or let the error of a failed commit leave the callback`,
+    );
+    return true;
+  }
 
   let cause = "hub_outbox has no committed row for it";
   for (const database of open) {

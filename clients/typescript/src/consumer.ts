@@ -7,7 +7,7 @@ import { pollCheckBacks } from "./check-backs.js";
 import { inRange, refuseUnknown } from "./config.js";
 import { isRefusal } from "./errors.js";
 import { Leases, type Lease } from "./leases.js";
-import { fromEnvelope, type Envelope } from "./message.js";
+import type { Envelope } from "./message.js";
 import type { Receiver } from "./receiver.js";
 import type { Schemas } from "./schema.js";
 import { aborted, DAY_MS, settledWithin, sleep } from "./timers.js";
@@ -154,7 +154,7 @@ export class Consumer {
 
   #start(envelope: Envelope): void {
     const lease = { id: envelope.id, attempt: envelope.attempt };
-    const attempt = new Attempt(fromEnvelope(envelope), this.transport.logger);
+    const attempt = new Attempt(envelope, this.transport.logger);
     const slot = this.#supervise(lease, attempt).finally(() => {
       this.#slots.delete(slot);
       this.#wakePoller();

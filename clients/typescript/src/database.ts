@@ -2,48 +2,78 @@
 
 import { randomUUID } from "node:crypto";
 
+import { timestampAgo, type DatabaseAdapter, type SqlValue, type Work } from "./adapter.js";
+import { Attempt, currentAttempt } from "./attempt.js";
 import type { Outbox } from "./batches.js";
+import { trackDatabase } from "./commits.js";
+import { refuseUnknown } from "./config.js";
 import type { Hub } from "./hub.js";
-import { Reject, type Handler, type Message } from "./message.js";
-import { awaitResult, encodeReply } from "./outcome.js";
+import type { Handler, Message } from "./message.js";
+import { Mutex } from "./mutex.js";
+import { runOnce } from "./once.js";
+import type { Participant } from "./participant.js";
 import { runStep } from "./saga-steps.js";
 import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
+import { validateInside, validating } from "./validation.js";
 
-const UPDATED_AT = "updated_at TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP";
-
-/** The columns of each table. */
-export const TABLES = {
-  hub_inbox: `${UPDATED_AT}, message_id TEXT PRIMARY KEY, reply TEXT`,
-  hub_outbox: `${UPDATED_AT}, message_id TEXT PRIMARY KEY, state TEXT NOT NULL DEFAULT 'committed'`,
-  hub_branch: `${UPDATED_AT}, tx_id TEXT, branch_id TEXT, state TEXT NOT NULL, epoch BIGINT NOT NULL,
-    deadline TEXT NOT NULL, metadata TEXT NOT NULL, reason TEXT, PRIMARY KEY (tx_id, branch_id)`,
-  hub_saga_step: `${UPDATED_AT}, saga_id TEXT, step TEXT, state TEXT NOT NULL, reply TEXT,
-    PRIMARY KEY (saga_id, step)`,
-};
+export const RETENTION_DAYS = 40;
 
 const INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)";
-const COMMITTED_EARLY =
-  "an earlier attempt committed by itself, and did not finish: check its work, and delete its row in hub_inbox before a replay";
 
-export type SqlValue = string | number | null;
+export interface TransactionOptions<Connection> {
+  /**
+   * The connection of the transaction to join as a savepoint, or `null` for a transaction of its own.
+   * By default, a call joins the transaction whose work awaits it.
+   */
+  within?: Connection | null;
+}
 
 /** Commits the SDK's records together with the service's own changes. */
-export abstract class Database<Connection> {
-  /** Commits when `work` ends. An error rolls it back. A nested call joins the outer transaction. */
-  abstract transaction<T>(work: (connection: Connection) => T | Promise<T>): Promise<T>;
+export class Database<Connection> {
+  /** @internal */
+  readonly participants: Participant<unknown, unknown>[] = [];
+  /** SQLite has one writer at a time, and waiting for its lock would block the event loop. */
+  private readonly writer: Mutex | undefined;
 
-  /** A transaction with messages that are delivered if, and only if, it commits. */
-  async outbox<T>(hub: Hub, work: (connection: Connection, outbox: Outbox) => T | Promise<T>): Promise<T> {
+  /** For an ORM or a driver that has no class of its own. The tables of `schemaSql` must exist. */
+  constructor(private readonly adapter: DatabaseAdapter<Connection, unknown>) {
+    if (adapter.dialect === "sqlite") this.writer = new Mutex();
+    trackDatabase(this);
+  }
+
+  /** Commits when `work` ends. An error rolls it back. A nested call joins the outer transaction. */
+  async transaction<T>(work: Work<Connection, T>, options: TransactionOptions<Connection> = {}): Promise<T> {
+    const outer = await this.findOuter(options);
+    if (outer) return outer.nest(work);
+    if (this.writer && (await Scope.awaitsCaller(this.adapter)))
+      throw new Error("in SQLite, a second transaction would wait for ever for the one that awaits it");
+
+    const attempt = await Attempt.ofCaller();
+    const begin = () => currentAttempt.run(attempt, () => Scope.begin(this.adapter, work));
+    const [value, afterCommit] = await (this.writer ? this.writer.run(begin) : begin());
+
+    for (const hook of afterCommit) await hook();
+    return value;
+  }
+
+  /** A transaction with messages that the hub holds, and delivers if, and only if, it commits. */
+  async outbox<T>(
+    hub: Hub,
+    work: (connection: Connection, outbox: Outbox) => T | Promise<T>,
+    options: TransactionOptions<Connection> = {},
+  ): Promise<T> {
+    const outer = await this.findOuter(options);
     const outbox = await hub.openOutbox();
-    const outer = Scope.of<Connection>(this);
-    const result = await this.transaction(async (connection) => {
+    const workAndHold = async (connection: Connection) => {
       const value = await work(connection, outbox);
       await (outer ? this.holdAtCommit(outer.root, outbox) : this.hold(connection, outbox));
       return value;
-    });
+    };
+    if (outer) return outer.nest(workAndHold);
 
-    if (!outer) await outbox.confirm();
+    const result = await this.transaction(workAndHold, { within: null });
+    await outbox.confirm();
     return result;
   }
 
@@ -56,37 +86,27 @@ export abstract class Database<Connection> {
   once<Content = unknown>(
     handler: (message: Message<Content>, connection: Connection) => unknown,
   ): Handler<Content> {
-    return (message) => {
-      if (message.saga) return runStep(this, message, message.saga, handler);
-      return this.transaction(async (connection): Promise<unknown> => {
-        // The update locks the row against a concurrent repeat.
-        let [{ reply }] = await this.query<[{ reply: string | null }]>(
-          connection,
-          `INSERT INTO hub_inbox (message_id) VALUES (?)
-           ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '') RETURNING reply`,
-          [message.id],
-        );
-        if (reply === "") throw new Reject(COMMITTED_EARLY);
-        if (reply === null) {
-          reply = encodeReply(message, await awaitResult(handler(message, connection)));
-          await this.execute(connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", [
-            reply,
-            message.id,
-          ]);
-        }
-        return JSON.parse(reply);
-      });
+    const wrapped: Handler<Content> = async (message) => {
+      const attempt = Attempt.of(message);
+      attempt?.throwIfAborted();
+      return currentAttempt.run(attempt, () =>
+        message.saga ? runStep(this, message, message.saga, handler) : runOnce(this, message, handler),
+      );
     };
+
+    // An invalid action must be recorded as refused, or its compensation would be rejected, too.
+    validateInside.set(wrapped, (schema) => this.once(validating(schema, handler)));
+    return wrapped;
   }
 
   /** Deletes old records, except prepared branches. The default outlasts the hub's dead letters. */
-  prune({ olderThanDays = 40 } = {}): Promise<void> {
-    const cutoff = [new Date(Date.now() - olderThanDays * DAY_MS).toISOString().replace("T", " ")];
+  prune({ olderThanDays = RETENTION_DAYS } = {}): Promise<void> {
+    const cutoff = [timestampAgo(olderThanDays * DAY_MS)];
     return this.transaction(async (connection) => {
-      await this.execute(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff);
-      await this.execute(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff);
-      await this.execute(connection, "DELETE FROM hub_saga_step WHERE updated_at < ?", cutoff);
-      await this.execute(
+      await this.query(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff);
+      await this.query(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff);
+      await this.query(connection, "DELETE FROM hub_saga_step WHERE updated_at < ?", cutoff);
+      await this.query(
         connection,
         "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'",
         cutoff,
@@ -94,9 +114,18 @@ export abstract class Database<Connection> {
     });
   }
 
+  private async findOuter({
+    within,
+    ...rest
+  }: TransactionOptions<Connection>): Promise<Scope<Connection> | undefined> {
+    refuseUnknown(rest);
+    if (within === undefined) return Scope.toJoin(this.adapter);
+    return within === null ? undefined : this.scopeOf(within);
+  }
+
   private async hold(connection: Connection, outbox: Outbox): Promise<void> {
     // Fails if a check-back came first, and has dropped the message.
-    for (const id of await outbox.hold()) await this.execute(connection, INSERT_OUTBOX, [id]);
+    for (const id of await outbox.hold()) await this.query(connection, INSERT_OUTBOX, [id]);
   }
 
   private async holdAtCommit(
@@ -105,7 +134,7 @@ export abstract class Database<Connection> {
   ): Promise<void> {
     // The row is gone by then if any savepoint around the outbox is rolled back.
     const marker = randomUUID();
-    await this.execute(connection, INSERT_OUTBOX, [marker]);
+    await this.query(connection, INSERT_OUTBOX, [marker]);
 
     beforeCommit.push(async () => {
       const sql = "DELETE FROM hub_outbox WHERE message_id = ? RETURNING 1";
@@ -118,7 +147,9 @@ export abstract class Database<Connection> {
   /** @internal */
   async hasCommitted(messageId: string): Promise<boolean> {
     const sql = "SELECT 1 FROM hub_outbox WHERE message_id = ? AND state = 'committed'";
-    const rows = await this.transaction((connection) => this.query(connection, sql, [messageId]));
+    const rows = await this.transaction((connection) => this.query(connection, sql, [messageId]), {
+      within: null,
+    });
     return rows.length > 0;
   }
 
@@ -139,12 +170,15 @@ export abstract class Database<Connection> {
   }
 
   /** @internal */
-  abstract query<Rows extends object[]>(
-    connection: Connection,
-    sql: string,
-    values: SqlValue[],
-  ): Rows | Promise<Rows>;
+  async query<Rows extends object[]>(connection: Connection, sql: string, values: SqlValue[]): Promise<Rows> {
+    return (await this.scopeOf(connection).query(sql, values)) as Rows;
+  }
 
   /** @internal */
-  abstract execute(connection: Connection, sql: string, values: SqlValue[]): unknown;
+  scopeOf(connection: Connection): Scope<Connection> {
+    const scope = Scope.of(connection);
+    if (scope?.adapter !== this.adapter)
+      throw new TypeError("the connection is not from a transaction of this database");
+    return scope;
+  }
 }

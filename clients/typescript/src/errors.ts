@@ -4,13 +4,17 @@ import type { Schemas } from "./schema.js";
 
 export const codes = {
   noRoute: "HUB-1007",
+  noMessage: "HUB-1201",
   messageConflict: "HUB-1203",
   keyInProgress: "HUB-1205",
   batchRefused: "HUB-1209",
   noService: "HUB-1301",
   heartbeatUnknown: "HUB-1307",
   heartbeatNotExpected: "HUB-1308",
+  noTransaction: "HUB-1601",
+  transactionForgotten: "HUB-1602",
   rolledBack: "HUB-1612",
+  noSaga: "HUB-1701",
 } as const;
 
 export type Problem = Partial<Schemas["Problem"]>;

@@ -1,16 +1,17 @@
 /** Finds the handler of a message and runs it, unless the message is a repeat. */
 
-import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
+import type { Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import type { Inbox } from "./inbox.js";
 import { Reject, type Handler, type Message } from "./message.js";
 import { awaitResult, classify, encodeReply, type Outcome } from "./outcome.js";
-import { unlessAborted } from "./timers.js";
+import { traceProcess } from "./tracing.js";
 
 /** The type of the messages that `message-hub services test` sends. */
 const TEST_TYPE = "hub.test";
 
 export class Handlers {
+  onError: ((error: unknown) => void) | undefined;
   readonly #byPattern = new Map<string, { matcher: RegExp; handler: Handler }>();
   readonly #running = new Set<string>();
 
@@ -30,25 +31,24 @@ export class Handlers {
     this.#byPattern.set(pattern, { matcher: new RegExp(`^${source}$`, "s"), handler });
   }
 
-  /** Resolves when the attempt is aborted, at the latest: a promise that hangs holds no slot. */
   async run(attempt: Attempt): Promise<Outcome> {
     const { id } = attempt.message;
     if (this.#running.has(id)) return { kind: "retry", reason: "an earlier attempt is still running" };
 
-    const timeOut = () => attempt.abort(new AbortedError(`the handler timed out after ${this.timeoutMs} ms`));
-    const timer = this.timeoutMs && setTimeout(timeOut, this.timeoutMs);
     this.#running.add(id);
     try {
-      return await unlessAborted(
-        currentAttempt.run(attempt, () => this.#handle(attempt)),
-        attempt.signal,
-      );
+      return await this.runOrThrow(attempt);
     } catch (error) {
+      this.onError?.(error);
       return classify(id, error, attempt.logger);
     } finally {
-      clearTimeout(timer);
       this.#running.delete(id);
     }
+  }
+
+  /** Resolves to the reply as JSON. */
+  runOrThrow(attempt: Attempt): Promise<string> {
+    return traceProcess(attempt, () => attempt.run(() => this.#handle(attempt), this.timeoutMs));
   }
 
   async #handle(attempt: Attempt): Promise<string> {

@@ -1,4 +1,4 @@
-/** A `fetch` handler and Express middleware around a function from headers and body to a response. */
+/** A `fetch` handler, Express middleware and a Fastify plugin around a function from request to response. */
 
 /** By lower-case name. */
 export type HeaderValues = Record<string, string>;
@@ -17,6 +17,27 @@ interface NodeResponse {
   destroy(): unknown;
 }
 
+interface FastifyReply {
+  code(status: number): this;
+  headers(values: HeaderValues): this;
+  send(body: unknown): unknown;
+}
+
+interface FastifyInstance {
+  removeAllContentTypeParsers(): void;
+  addContentTypeParser(
+    type: string,
+    options: { parseAs: "buffer"; bodyLimit: number },
+    parse: (request: unknown, body: unknown) => Promise<unknown>,
+  ): void;
+  route(options: {
+    method: string[];
+    url: string;
+    handler(request: { headers: object; body: unknown }, reply: FastifyReply): Promise<unknown>;
+  }): unknown;
+}
+
+export type FastifyPlugin = (app: FastifyInstance) => Promise<void>;
 export type FetchHandler = (request: Request) => Promise<Response>;
 export type Middleware = (
   request: NodeRequest,
@@ -49,6 +70,30 @@ export function middleware(handle: Handle): Middleware {
   }
   // Without Express, only a broken connection makes it fail.
   return (request, response, next = () => response.destroy()) => void serve(request, response).catch(next);
+}
+
+/** @internal */
+export function fastifyPlugin(handle: Handle): FastifyPlugin {
+  return (app) => {
+    // The signature covers the raw body. A plugin's parsers apply only to its own routes.
+    app.removeAllContentTypeParsers();
+    app.addContentTypeParser("*", { parseAs: "buffer", bodyLimit: MAX_BODY_BYTES }, (_, body) =>
+      Promise.resolve(body),
+    );
+
+    for (const url of ["/", "/*"]) {
+      app.route({
+        method: ["GET", "POST"],
+        url,
+        async handler({ headers, body = Buffer.alloc(0) }, reply) {
+          const result = await handle(headers as HeaderValues, body as Buffer);
+          reply.code(result.status).headers(Object.fromEntries(result.headers));
+          return reply.send(Buffer.from(await result.arrayBuffer()));
+        },
+      });
+    }
+    return Promise.resolve();
+  };
 }
 
 async function respond(

@@ -1,17 +1,19 @@
 /** The client. */
 
 import { Outbox, Transaction } from "./batches.js";
-import { inRange, refuseUnknown, type ClientOptions } from "./config.js";
+import { inRange, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
 import { Consumer, type ConsumeOptions } from "./consumer.js";
 import { startHeartbeats } from "./heartbeats.js";
-import { toInput, type MessageOptions, type Recipient } from "./message.js";
+import { commonDestination, toInput, type MessageOptions, type Recipient } from "./message.js";
 import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
 import { awaitSaga } from "./sagas.js";
 import type { Schemas } from "./schema.js";
-import { afterCommit } from "./scope.js";
+import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
+import { recordMessageId, traceSend } from "./tracing.js";
 import { path, Transport, type Call } from "./transport.js";
+import { requireSchema, type StandardSchema } from "./validation.js";
 
 export interface CallOptions {
   /** Makes a repeat of the call take effect once, even from another process. Default: a new key. */
@@ -19,6 +21,16 @@ export interface CallOptions {
   /** Stops the wait for the hub. The error says whether the call may have taken effect. */
   signal?: AbortSignal;
 }
+
+export interface RequestOptions<Reply> extends MessageOptions, CallOptions {
+  /** Default: 30,000. */
+  timeoutMs?: number;
+  /** Checks the reply, and gives it its type. */
+  reply?: StandardSchema<Reply>;
+}
+
+/** A message with the fields of the REST API. */
+export type BatchMessage = Omit<Schemas["MessageInput"], "sender_service">;
 
 /** The settings of a service, as the REST API and a manifest name them. */
 export type Registration = Omit<Schemas["RegistrationInput"], "name">;
@@ -44,7 +56,7 @@ export class Hub {
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     const call = this.#sendCall({ target_service: target }, type, content, options);
-    return (await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call)).id;
+    return this.#send(target, call);
   }
 
   /** Sends a message to each subscriber of a topic. Resolves to its id once it is durable. */
@@ -55,7 +67,23 @@ export class Hub {
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     const call = this.#sendCall({ topic }, type, content, options);
-    return (await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call)).id;
+    return this.#send(topic, call);
+  }
+
+  /** Sends up to 1,000 messages, of which the hub accepts all or none. Resolves to their ids. */
+  async sendBatch(messages: Iterable<BatchMessage>, options: CallOptions = {}): Promise<string[]> {
+    const inputs = Array.from(messages, (message) => ({ sender_service: this.service, ...message }));
+    if (inputs.length === 0) return [];
+
+    const { results } = await traceSend(commonDestination(inputs), () =>
+      this.call<{ results: Schemas["AcceptedView"][] }>(
+        "POST",
+        "/messages/batch?atomic=true",
+        { messages: inputs },
+        options,
+      ),
+    );
+    return results.map(({ id }) => id);
   }
 
   /** Sends a message, and resolves to what its handler returns. Throws `ReplyError` without such a reply. */
@@ -63,10 +91,13 @@ export class Hub {
     target: string,
     type: string,
     content: unknown,
-    { timeoutMs = 30_000, ...options }: MessageOptions & CallOptions & { timeoutMs?: number } = {},
+    { timeoutMs = 30_000, reply, ...options }: RequestOptions<Reply> = {},
   ): Promise<Reply> {
+    inRange("timeoutMs", timeoutMs, 1, DAY_MS);
+    if (reply) requireSchema(reply);
+
     const call = this.#sendCall({ target_service: target }, type, content, options);
-    return (await awaitReply(this.#transport, call, inRange("timeoutMs", timeoutMs, 1, DAY_MS))) as Reply;
+    return (await traceSend(target, () => awaitReply(this.#transport, call, timeoutMs, reply))) as Reply;
   }
 
   /** Registers this service. With `url` and a health check of the kind `ttl`, heartbeats run until `close`. */
@@ -106,7 +137,7 @@ export class Hub {
     // After an error, the commit may still have happened. Only the check-back can tell.
     const result = await work(outbox);
     outbox.requireHeld();
-    await afterCommit(() => outbox.confirmIfCommitted());
+    await Scope.afterEnclosing(() => outbox.confirmIfCommitted());
     return result;
   }
 
@@ -127,7 +158,7 @@ export class Hub {
     await build(transaction);
     // The hub collects votes for up to ten seconds.
     const call = { body: { ...transaction.close(), metadata }, idempotencyKey, signal, waitMs: 10_000 };
-    return this.#transport.run("POST", "/transactions?mode=one_shot", call);
+    return traceSend(undefined, () => this.#transport.run("POST", "/transactions?mode=one_shot", call));
   }
 
   /** Starts a saga. Resolves to its id once it is durable; the hub runs it from there. */
@@ -136,7 +167,10 @@ export class Hub {
     { timeoutSeconds, ...options }: CallOptions & { timeoutSeconds?: number } = {},
   ): Promise<string> {
     const body = { sender_service: this.service, timeout_seconds: timeoutSeconds, steps };
-    return (await this.call<Schemas["SagaView"]>("POST", "/sagas", body, options)).id;
+    const saga = await traceSend(undefined, () =>
+      this.call<Schemas["SagaView"]>("POST", "/sagas", body, options),
+    );
+    return saga.id;
   }
 
   /** Resolves to a saga once it has ended or is stuck, or else after the timeout. Check its status. */
@@ -168,6 +202,19 @@ export class Hub {
   /** Stops the heartbeats. */
   close(): void {
     this.#heartbeats?.abort();
+  }
+
+  /** @internal */
+  get logger(): Logger {
+    return this.#transport.logger;
+  }
+
+  #send(destination: string, call: Call): Promise<string> {
+    return traceSend(destination, async () => {
+      const { id } = await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call);
+      recordMessageId(id);
+      return id;
+    });
   }
 
   #sendCall(

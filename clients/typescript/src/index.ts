@@ -1,10 +1,12 @@
 /** Send and receive messages through Message Hub. */
 
+export type { DatabaseAdapter, TransactionScope } from "./adapter.js";
 export type { Outbox, Transaction } from "./batches.js";
 export type { ClientOptions, Logger } from "./config.js";
 export type { ConsumeOptions } from "./consumer.js";
-export { Database } from "./database.js";
-export { PostgresDatabase, SQLiteDatabase } from "./drivers.js";
+export { Database, type TransactionOptions } from "./database.js";
+export { PostgresDatabase } from "./drivers/pg.js";
+export { SQLiteDatabase } from "./drivers/sqlite.js";
 export {
   HubError,
   NotAcceptedError,
@@ -13,7 +15,7 @@ export {
   RolledBackError,
   UnknownOutcomeError,
 } from "./errors.js";
-export { Hub, type CallOptions, type Registration } from "./hub.js";
+export { Hub, type BatchMessage, type CallOptions, type Registration, type RequestOptions } from "./hub.js";
 export { MemoryInbox, type Inbox } from "./inbox.js";
 export {
   Reject,
@@ -24,6 +26,9 @@ export {
   type SagaContext,
   type ScheduleRun,
 } from "./message.js";
+export { outgoing, type Outgoing } from "./outgoing.js";
 export { Participant, type Branch, type ParticipantSteps } from "./participant.js";
 export { Receiver, type ReceiverOptions } from "./receiver.js";
 export type { Schemas } from "./schema.js";
+export { schemaSql } from "./tables.js";
+export type { StandardSchema } from "./validation.js";

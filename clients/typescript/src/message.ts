@@ -38,6 +38,7 @@ export interface Message<Content = unknown> {
   topic?: string;
   publicationId?: string;
   traceparent?: string;
+  tracestate?: string;
   saga?: SagaContext;
   schedule?: ScheduleRun;
   /** Aborts when the handler times out, is cut off by a shutdown, or loses its lease. */
@@ -66,11 +67,13 @@ export class Reject extends Error {
 }
 
 export type Recipient = { target_service: string } | { topic: string };
-export type Envelope = Omit<Schemas["ReceivedMessage"], "lease_until" | "target_service">;
+export type Envelope = Omit<Schemas["ReceivedMessage"], "lease_until" | "target_service"> & {
+  target_service?: string;
+};
 
 /** The body of a send. The hub refuses an option that it does not know. */
 export function toInput(
-  sender: string,
+  sender: string | undefined,
   recipient: Recipient,
   type: string,
   content: unknown,
@@ -81,6 +84,16 @@ export function toInput(
     .sort()
     .map((name) => [name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`), options[name]] as const);
   return { sender_service: sender, ...recipient, message_type: type, content, ...Object.fromEntries(fields) };
+}
+
+/** The service or topic, if all messages have the same. */
+export function commonDestination(
+  messages: Pick<Schemas["MessageInput"], "target_service" | "topic">[],
+): string | undefined {
+  const [first, ...others] = new Set(
+    messages.map((message) => message.topic ?? message.target_service ?? undefined),
+  );
+  return others.length === 0 ? first : undefined;
 }
 
 export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
@@ -97,6 +110,7 @@ export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
     topic: envelope.topic ?? undefined,
     publicationId: envelope.publication_id ?? undefined,
     traceparent: envelope.traceparent ?? undefined,
+    tracestate: envelope.tracestate ?? undefined,
     saga: envelope.saga ?? undefined,
     schedule: schedule ? { name: schedule.name, scheduledAt: new Date(schedule.scheduled_at) } : undefined,
   };

@@ -12,6 +12,8 @@ export const NO_REPLY = "null";
 export const DROPPED_REPLY = '{"hub_reply_dropped":true}';
 
 const MAX_REPLY_BYTES = 64 << 10;
+/** As in `{ results: await Promise.allSettled(…) }`. */
+const ERROR_DEPTH = 2;
 const MAX_REASON_CHARS = 1024;
 const MAX_DELAY_SECONDS = 43_200;
 
@@ -61,9 +63,39 @@ export async function awaitResult(returned: unknown): Promise<unknown> {
 
 /** Throws if a function has returned an error, or work that is still to be done. */
 export function requireDone(result: unknown): void {
-  if (result instanceof Error || types.isNativeError(result)) throw result;
+  // A `Reject` is final, so other errors go first.
+  const errors = errorsIn(result, ERROR_DEPTH);
+  const failure = errors.find((error) => !(error instanceof Reject)) ?? errors[0];
+  if (failure) throw failure;
+
   if (types.isGeneratorObject(result))
     throw new TypeError("the function returned a generator, so its work is not done");
+}
+
+function errorsIn(value: unknown, depth: number): Error[] {
+  if (isError(value)) return [value];
+  if (depth === 0) return [];
+  if (Array.isArray(value)) return value.flatMap((item) => rejectionOf(item) ?? errorsIn(item, depth - 1));
+  return isPlainObject(value) ? Object.values(value).flatMap((item) => errorsIn(item, depth - 1)) : [];
+}
+
+/** The error in a result of `Promise.allSettled`. */
+function rejectionOf(item: unknown): Error | undefined {
+  if (!isPlainObject(item) || item.status !== "rejected" || Object.keys(item).join() !== "status,reason")
+    return undefined;
+
+  const cause = item.reason;
+  return isError(cause)
+    ? cause
+    : new Error("the function returned a rejection of Promise.allSettled", { cause });
+}
+
+function isPlainObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value?.constructor?.name === "Object";
+}
+
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
 }
 
 /** The result as JSON. One that cannot be sent is dropped, because a failure would repeat the work. */

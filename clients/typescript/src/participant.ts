@@ -60,13 +60,15 @@ export class Participant<Connection, Own = Metadata> {
     for (const name of ["prepare", "commit", "abort"] as const) {
       if (typeof steps[name] !== "function") throw new TypeError(`a participant needs the function ${name}`);
     }
+
+    database.participants.push(this);
   }
 
   /**
    * Asks the hub about prepared branches past their deadline, and follows its decisions.
    * Resolves to the branches that the hub does not know. A person has to settle those.
    */
-  async recover(hub: Hub): Promise<Branch<Own>[]> {
+  async recover(hub: Hub, { signal }: { signal?: AbortSignal } = {}): Promise<Branch<Own>[]> {
     const sql = "SELECT * FROM hub_branch WHERE state = 'prepared' AND deadline < ?";
     const overdue = await this.database.transaction((connection) =>
       this.database.query<BranchRow[]>(connection, sql, [new Date().toISOString()]),
@@ -80,6 +82,8 @@ export class Participant<Connection, Own = Metadata> {
         ({ outcome } = await hub.call<Schemas["OutcomeView"]>(
           "GET",
           path("transactions", row.tx_id, "outcome"),
+          undefined,
+          { signal },
         ));
       } catch (error) {
         if (!(error instanceof HubError && (error.status === 404 || error.status === 410))) throw error;
@@ -124,31 +128,34 @@ export class Participant<Connection, Own = Metadata> {
 
     let { state, reason } = row;
     if (state === "new" && phase === "prepare") {
-      reason = await this.#vote(branch);
+      reason = await this.#vote(branch, connection);
       state = reason === null ? "prepared" : "aborted";
     } else if (state === "new" && phase === "abort") {
       state = "aborted";
     } else if (state === "new") {
-      await this.database.execute(connection, `DELETE FROM hub_branch ${ROW}`, key);
+      await this.database.query(connection, `DELETE FROM hub_branch ${ROW}`, key);
       return errorResponse(404, "no such branch");
     } else if (state === "prepared" && (phase === "commit" || phase === "abort")) {
       requireDone(await awaitResult(this.steps[phase](branch, connection)));
       state = phase === "commit" ? "committed" : "aborted";
     }
     const update = `UPDATE hub_branch SET state = ?, epoch = ?, reason = ? ${ROW}`;
-    await this.database.execute(connection, update, [state, epoch, reason, ...key]);
+    await this.database.query(connection, update, [state, epoch, reason, ...key]);
 
     if ((state === "aborted") === (phase === "abort")) return Response.json({ state });
     return errorResponse(409, reason || `the branch is ${state}`);
   }
 
   /** Resolves to the reason for a no. */
-  async #vote(branch: Branch<Own>): Promise<string | null> {
+  async #vote(branch: Branch<Own>, connection: Connection): Promise<string | null> {
     try {
-      await this.database.transaction(async (savepoint) => {
-        const result = await awaitResult(this.steps.prepare(branch, savepoint));
-        requireDone(result === false ? new Reject("prepare returned false") : result);
-      });
+      await this.database.transaction(
+        async (savepoint) => {
+          const result = await awaitResult(this.steps.prepare(branch, savepoint));
+          requireDone(result === false ? new Reject("prepare returned false") : result);
+        },
+        { within: connection },
+      );
       return null;
     } catch (error) {
       if (!(error instanceof Reject)) throw error;

@@ -8,8 +8,10 @@ import type { Database } from "./database.js";
 import { Handlers } from "./handlers.js";
 import {
   errorResponse,
+  fastifyPlugin,
   fetchHandler,
   middleware,
+  type FastifyPlugin,
   type FetchHandler,
   type HeaderValues,
   type Middleware,
@@ -19,6 +21,7 @@ import type { Handler } from "./message.js";
 import { DROPPED_REPLY, failureReason, NO_REPLY, type Outcome } from "./outcome.js";
 import type { Participant } from "./participant.js";
 import { DAY_MS } from "./timers.js";
+import { withSchema, type StandardSchema } from "./validation.js";
 import { Verifier, type HubCall } from "./webhooks.js";
 
 export interface ReceiverOptions {
@@ -37,7 +40,7 @@ export interface ReceiverOptions {
   logger?: Logger;
 }
 
-/** The handlers of a service. Serve them with `fetchHandler` or `express`, or pass them to `Hub.consume`. */
+/** The handlers of a service. Serve them over HTTP, or pass them to `Hub.consume`. */
 export class Receiver {
   /** @internal */
   readonly handlers: Handlers;
@@ -68,9 +71,18 @@ export class Receiver {
   }
 
   /** Registers the handler of a type, in which `*` stands for any characters. Nothing checks `Content` at run time. */
-  on<Content = unknown>(type: string, handler: Handler<Content>): this {
-    this.handlers.add(type, handler as Handler);
+  on<Content = unknown>(type: string, handler: Handler<Content>): this;
+  /** The handler gets the output of the schema. A content that does not fit is rejected. */
+  on<Content>(type: string, schema: StandardSchema<Content>, handler: Handler<Content>): this;
+  on(type: string, ...args: [Handler] | [StandardSchema, Handler]): this {
+    if (typeof args.at(-1) !== "function") throw new TypeError("the last argument must be the handler");
+    this.handlers.add(type, args.length === 1 ? args[0] : withSchema(...args));
     return this;
+  }
+
+  /** A plugin: `app.register(receiver.fastify(), { prefix: "/hub" })`. */
+  fastify(): FastifyPlugin {
+    return fastifyPlugin(this.#handle.bind(this, new Verifier(this.#secrets)));
   }
 
   /** A function from `Request` to `Response`, for Next.js or Hono. It answers at any path. */
@@ -99,7 +111,7 @@ export class Receiver {
   async #answer(call: HubCall): Promise<Response> {
     switch (call.kind) {
       case "message":
-        return toResponse(await this.handlers.run(new Attempt(call.message, this.#logger)));
+        return toResponse(await this.handlers.run(new Attempt(call.envelope, this.#logger)));
       case "checkBack":
         if (!this.database) throw new Error("a check-back needs new Receiver({ database })");
         return Response.json({ state: await this.database.outboxState(call.messageId) });

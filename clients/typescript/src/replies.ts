@@ -3,7 +3,9 @@
 import { ReplyError, ReplyTimeoutError } from "./errors.js";
 import { DROPPED_REPLY } from "./outcome.js";
 import type { Schemas } from "./schema.js";
+import { recordMessageId } from "./tracing.js";
 import { newKey, type Call, type Transport } from "./transport.js";
+import { validate, type StandardSchema } from "./validation.js";
 
 type Outcome = Schemas["MessageOutcomeView"];
 
@@ -13,7 +15,12 @@ export const MAX_WAIT_MS = 25_000;
 const ACCEPT_MS = 3000;
 
 /** Repeats a send until its message has ended. Short waits leave time to fail over if a node hangs. */
-export async function awaitReply(transport: Transport, send: Call, timeoutMs: number): Promise<unknown> {
+export async function awaitReply(
+  transport: Transport,
+  send: Call,
+  timeoutMs: number,
+  schema?: StandardSchema,
+): Promise<unknown> {
   const idempotencyKey = send.idempotencyKey ?? newKey();
   const deadline = performance.now() + timeoutMs;
   let outcome: Outcome | undefined;
@@ -29,6 +36,7 @@ export async function awaitReply(transport: Transport, send: Call, timeoutMs: nu
     }
   } while (["pending", "delivering", "retrying"].includes(outcome.status));
 
+  recordMessageId(outcome.id);
   const body = outcome.reply?.body;
   if (outcome.status !== "delivered") {
     const cause = body ? JSON.stringify(body) : (outcome.error_message ?? "no attempt succeeded");
@@ -40,5 +48,8 @@ export async function awaitReply(transport: Transport, send: Call, timeoutMs: nu
       "the request was delivered, but its reply was cut off, not JSON, or over 64 KiB",
       outcome,
     );
-  return body === "" ? null : body;
+
+  const reply = body === "" ? null : body;
+  if (!schema) return reply;
+  return validate(schema, reply, (fields) => new ReplyError(`the reply is invalid: ${fields}`, outcome));
 }

@@ -16,12 +16,13 @@ export async function runStep<Connection, Content>(
   saga: SagaContext,
   handler: (message: Message<Content>, connection: Connection) => unknown,
 ): Promise<unknown> {
-  async function act(row: StepRow): Promise<StepRow> {
+  async function act(row: StepRow, connection: Connection): Promise<StepRow> {
     if (row.state !== "new") return row;
     try {
       // The compensation gets even a reply that is too long for the hub.
-      const reply = await database.transaction(async (savepoint) =>
-        encodeReply(message, await awaitResult(handler(message, savepoint)), Infinity),
+      const reply = await database.transaction(
+        async (savepoint) => encodeReply(message, await awaitResult(handler(message, savepoint)), Infinity),
+        { within: connection },
       );
       return { state: "done", reply };
     } catch (error) {
@@ -52,9 +53,9 @@ export async function runStep<Connection, Content>(
        ON CONFLICT (saga_id, step) DO UPDATE SET updated_at = CURRENT_TIMESTAMP RETURNING state, reply`,
       key,
     );
-    const after = await (saga.phase === "action" ? act(before) : compensate(before, connection));
+    const after = await (saga.phase === "action" ? act(before, connection) : compensate(before, connection));
     const update = "UPDATE hub_saga_step SET state = ?, reply = ? WHERE saga_id = ? AND step = ?";
-    await database.execute(connection, update, [after.state, after.reply, ...key]);
+    await database.query(connection, update, [after.state, after.reply, ...key]);
     return after;
   });
 

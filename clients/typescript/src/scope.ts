@@ -2,108 +2,213 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
+import {
+  withPlaceholders,
+  type DatabaseAdapter,
+  type Dialect,
+  type Executor,
+  type SqlValue,
+  type TransactionScope,
+  type Work,
+} from "./adapter.js";
+import { StackMarker } from "./async-stack.js";
 import { currentAttempt } from "./attempt.js";
-import { unlessAborted } from "./timers.js";
+import { Mutex } from "./mutex.js";
+import { sleep, unlessAborted } from "./timers.js";
 
 type Hook = () => Promise<void>;
-type Work<Connection, T> = (connection: Connection) => T | Promise<T>;
+type Adapter<Connection> = DatabaseAdapter<Connection, unknown>;
 
-/** A transaction that a driver has begun. */
-export interface Session<Connection> {
-  execute(sql: string): unknown;
-  /** The connection for the application. It must call `scope.use` before each statement. */
-  guard(scope: Scope<Connection>): Connection;
-}
+/** The transaction may be waiting for the call through a queue, so the call cannot wait for it for ever. */
+const MAX_UNDECIDED_MS = 5000;
+/** For this long after a failure, a call is taken for the rest of the failed work, which its retry repeats. */
+const LEFTOVER_MS = 5000;
+const RECHECK_MS = 20;
+const AMBIGUOUS =
+  "cannot tell whether this call belongs to the transaction that started it: pass { within: connection } to join one, or { within: null }";
 
-/** The innermost scope of each database. */
+/** The innermost scope of each adapter. */
 const enclosing = new AsyncLocalStorage<ReadonlyMap<object, Scope<unknown>>>();
+const byConnection = new WeakMap<object, Scope<unknown>>();
 
 /** A transaction, or a savepoint in one. */
-export class Scope<Connection> {
+export class Scope<Connection> implements TransactionScope<Connection>, Executor {
+  readonly dialect: Dialect;
   readonly connection: Connection;
   readonly root: Scope<Connection>;
   readonly beforeCommit: Hook[] = [];
   readonly afterCommit: Hook[] = [];
-  #state: "open" | "done" | "failed" = "open";
-  /** Savepoints take turns. */
-  #lastChild: Promise<unknown> = Promise.resolve();
+  readonly #attempt = currentAttempt.getStore();
+  readonly #marker = new StackMarker();
+  readonly #savepoints = new Mutex();
+  #state: "open" | "done" | "committed" | "failed" = "open";
+  #failedAt: number | undefined;
   #statements = 0;
 
-  constructor(
-    private readonly database: object,
-    private readonly session: Session<Connection>,
+  private constructor(
+    readonly adapter: Adapter<Connection>,
+    private readonly raw: unknown,
     private readonly parent?: Scope<Connection>,
   ) {
+    this.dialect = adapter.dialect;
     this.root = parent?.root ?? this;
-    this.connection = session.guard(this);
+    this.connection = adapter.guard?.(raw, this) ?? (raw as Connection);
+    if (this.connection !== parent?.connection) byConnection.set(this.connection as object, this);
   }
 
-  /** The scope that the caller is part of. What a failed one has left running stays part of it, and fails. */
-  static of<Connection>(database: object): Scope<Connection> | undefined {
-    const scope = enclosing.getStore()?.get(database);
-    return (scope && scope.#effective()) as Scope<Connection> | undefined;
-  }
+  /** Runs `work` in a new transaction. Resolves after the commit, with the hooks that are then due. */
+  static async begin<Connection, T>(
+    adapter: Adapter<Connection>,
+    work: Work<Connection, T>,
+  ): Promise<[T, Hook[]]> {
+    let scope!: Scope<Connection>;
+    // A pool may call back in the context of the connection's last user.
+    const run = AsyncLocalStorage.bind(async (raw: unknown) => {
+      scope = new Scope(adapter, raw);
+      const value = await scope.#run(work);
 
-  /** Throws unless a statement would be part of an open transaction. */
-  use(): void {
-    // The caller's scope decides, because it may use the connection of an outer one, or a statement that it has kept.
-    const caller = Scope.of<Connection>(this.database);
-    const scope = (caller?.session === this.session ? caller : this.#effective()) ?? this;
-    scope.#requireOpen();
-    scope.#statements++;
-  }
-
-  fail(): void {
-    this.#state = "failed";
-  }
-
-  /** Resolves if the driver may commit. The connection is of no use afterwards. */
-  async run<T>(work: Work<Connection, T>): Promise<T> {
-    const signal = currentAttempt.getStore()?.signal;
-    const scopes = new Map(enclosing.getStore()).set(this.database, this);
-    try {
-      signal?.throwIfAborted();
-      return await unlessAborted(
-        enclosing.run(scopes, () => this.#complete(work)),
-        signal,
+      // PostgreSQL's COMMIT raises no error if the transaction has failed or ended. SAVEPOINT does.
+      await unlessAborted(
+        Promise.resolve(adapter.query(raw, "SAVEPOINT hub_commit", [])),
+        scope.#attempt?.signal,
       );
+      scope.#attempt?.throwIfAborted();
+      return value;
+    });
+
+    try {
+      const value = await adapter.transaction(run);
+      scope.#state = "committed";
+      return [value, scope.afterCommit];
     } catch (error) {
-      this.fail();
+      scope?.setRollbackOnly();
       throw error;
     }
   }
 
-  /** Runs `work` in a savepoint. */
-  nest<T>(work: Work<Connection, T>): Promise<T> {
-    const result = this.#lastChild.then(async () => {
-      const outside = this.#statementsUpToRoot();
-      await this.#execute("SAVEPOINT hub_nested");
-      try {
-        const value = await new Scope(this.database, this.session, this).run(work);
-        await this.#execute("RELEASE SAVEPOINT hub_nested");
-        return value;
-      } catch (error) {
-        // The rollback would also undo what outer scopes have done meanwhile.
-        if (this.#statementsUpToRoot() !== outside) this.root.fail();
-        await this.#execute("ROLLBACK TO SAVEPOINT hub_nested; RELEASE SAVEPOINT hub_nested").catch(() =>
-          this.fail(),
-        );
-        throw error;
+  /** The scope that has handed out a connection. */
+  static of<Connection>(connection: Connection): Scope<Connection> | undefined {
+    return byConnection.get(connection as object) as Scope<Connection> | undefined;
+  }
+
+  /**
+   * The scope that a call without a connection is part of.
+   *
+   * It joins only work that awaits it. Otherwise, it might be another message's job in a shared queue, which
+   * would report success and then be rolled back. Such a call waits for the commit, and runs by itself.
+   */
+  static async toJoin<Connection>(adapter: Adapter<Connection>): Promise<Scope<Connection> | undefined> {
+    const origin = Scope.#enclosing(adapter);
+    if (!origin || origin.#attempt !== currentAttempt.getStore()) return undefined;
+
+    const calledAt = performance.now();
+    for (;;) {
+      const scope = origin.#effective();
+      const relation = await scope.#marker.relationOfCaller();
+      if (relation === "awaited") return scope;
+
+      const failedAt = scope.#failureTime();
+      if (failedAt !== undefined) {
+        // A timer or a queue that the failed work has started lives on.
+        if (relation === "unknown" && calledAt - failedAt > LEFTOVER_MS) return undefined;
+        throw new Error(`the transaction has ended; ${AMBIGUOUS}`);
       }
-    });
-    this.#lastChild = Promise.allSettled([result]);
-    return result;
+      if (scope.#state === "committed") return undefined;
+      if (performance.now() - calledAt > MAX_UNDECIDED_MS) throw new Error(AMBIGUOUS);
+      await sleep(RECHECK_MS);
+    }
+  }
+
+  /** Whether an open transaction of this adapter is waiting for the caller. */
+  static async awaitsCaller<Connection>(adapter: Adapter<Connection>): Promise<boolean> {
+    const scope = Scope.#enclosing(adapter);
+    return (
+      scope !== undefined &&
+      scope.#failureTime() === undefined &&
+      (await scope.#marker.relationOfCaller()) === "awaited"
+    );
+  }
+
+  /** Runs `hook` after the commit of the open transaction around the caller, or at once if there is none. */
+  static async afterEnclosing(hook: Hook): Promise<void> {
+    const outermost = [...(enclosing.getStore()?.values() ?? [])].find(({ root }) => root.#state === "open");
+    if (outermost) outermost.root.afterCommit.push(hook);
+    else await hook();
+  }
+
+  static #enclosing<Connection>(adapter: Adapter<Connection>): Scope<Connection> | undefined {
+    const scope = enclosing.getStore()?.get(adapter) as Scope<Connection> | undefined;
+    const effective = scope && scope.#effective();
+    return effective && effective.#state !== "committed" ? effective : undefined;
+  }
+
+  use(): void {
+    // Programs for SQLite keep prepared statements for later transactions on the same connection.
+    const caller = Scope.#enclosing(this.adapter);
+    const isKept =
+      this.dialect === "sqlite" && this.root.#state !== "open" && caller && caller.raw === this.raw;
+
+    const scope = isKept ? caller : this.#innermost();
+    scope.#requireOpen();
+    scope.#statements++;
+  }
+
+  query(sql: string, values: SqlValue[] = []): unknown[] | Promise<unknown[]> {
+    const scope = this.#innermost();
+    scope.#requireOpen();
+    scope.#statements++;
+    return this.adapter.query(this.raw, withPlaceholders(this.dialect, sql), values);
+  }
+
+  setRollbackOnly(): void {
+    this.root.#fail();
+  }
+
+  nest<T>(work: Work<Connection, T>): Promise<T> {
+    const parent = this.#innermost();
+    return currentAttempt.run(this.#attempt, () => parent.#savepoints.run(() => parent.#savepoint(work)));
+  }
+
+  async #savepoint<T>(work: Work<Connection, T>): Promise<T> {
+    const outside = this.#statementsUpToRoot();
+    await this.#execute("SAVEPOINT hub_nested");
+
+    try {
+      const value = await new Scope(this.adapter, this.raw, this).#run(work);
+      await this.#execute("RELEASE SAVEPOINT hub_nested");
+      return value;
+    } catch (error) {
+      // The rollback would also undo what outer scopes have done meanwhile.
+      if (this.#statementsUpToRoot() !== outside) this.setRollbackOnly();
+      await this.#execute("ROLLBACK TO SAVEPOINT hub_nested")
+        .then(() => this.#execute("RELEASE SAVEPOINT hub_nested"))
+        .catch(() => this.setRollbackOnly());
+      throw error;
+    }
+  }
+
+  /** The connection is of no use afterwards. */
+  async #run<T>(work: Work<Connection, T>): Promise<T> {
+    const scopes = new Map(enclosing.getStore()).set(this.adapter, this);
+    try {
+      this.#attempt?.throwIfAborted();
+      return await unlessAborted(
+        enclosing.run(scopes, () => this.#complete(work)),
+        this.#attempt?.signal,
+      );
+    } catch (error) {
+      this.#fail();
+      throw error;
+    }
   }
 
   async #complete<T>(work: Work<Connection, T>): Promise<T> {
-    const value = await work(this.connection);
+    const value = await this.#marker.run(() => work(this.connection));
 
-    // Nested blocks that nobody has awaited may still run, and add hooks.
-    let awaited;
-    do {
-      await (awaited = this.#lastChild);
-      for (const hook of this.beforeCommit.splice(0)) await hook();
-    } while (awaited !== this.#lastChild);
+    // Savepoints that nobody has awaited may still run, and add hooks.
+    while (this.#savepoints.isLocked || this.beforeCommit.length > 0) {
+      await this.#savepoints.run(() => this.beforeCommit.shift()?.());
+    }
 
     this.#requireOpen();
     this.#state = "done";
@@ -112,13 +217,27 @@ export class Scope<Connection> {
 
   async #execute(sql: string): Promise<void> {
     this.#requireOpen();
-    await this.session.execute(sql);
+    await this.adapter.query(this.raw, sql, []);
+  }
+
+  /** Code in a savepoint may use the connection of an outer scope. */
+  #innermost(): Scope<Connection> {
+    const caller = Scope.#enclosing(this.adapter);
+    return caller?.root === this.root ? caller : this.#effective();
   }
 
   /** A savepoint that is released has become part of its parent. */
-  #effective(): Scope<Connection> | undefined {
-    if (this.#state !== "done") return this;
-    return this.parent && this.parent.#effective();
+  #effective(): Scope<Connection> {
+    return this.#state === "done" && this.parent ? this.parent.#effective() : this;
+  }
+
+  #fail(): void {
+    this.#state = "failed";
+    this.#failedAt = performance.now();
+  }
+
+  #failureTime(): number | undefined {
+    return this.#failedAt ?? (this.parent && this.parent.#failureTime());
   }
 
   #requireOpen(): void {
@@ -129,12 +248,4 @@ export class Scope<Connection> {
   #statementsUpToRoot(): number {
     return this.#statements + (this.parent ? this.parent.#statementsUpToRoot() : 0);
   }
-}
-
-/** Runs `hook` after the commit of the transaction that encloses the caller, or at once if there is none. */
-export async function afterCommit(hook: Hook): Promise<void> {
-  const databases = [...(enclosing.getStore()?.keys() ?? [])];
-  const [outermost] = databases.flatMap((database) => Scope.of(database) ?? []);
-  if (outermost) outermost.root.afterCommit.push(hook);
-  else await hook();
 }

@@ -19,7 +19,9 @@ import {
   type Problem,
 } from "./errors.js";
 import { stringify } from "./json.js";
+import { inheritedHeaders } from "./propagation.js";
 import { DAY_MS, sleep, unlessAborted } from "./timers.js";
+import { untraced } from "./tracing.js";
 
 const INITIAL_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 2000;
@@ -80,6 +82,7 @@ export class Transport {
     const { waitMs = 0, timeoutMs = this.timeoutMs + waitMs, signal } = call;
     const idempotencyKey = keyText(call.idempotencyKey ?? newKey());
     const body = call.body === undefined ? undefined : stringify(call.body);
+    const inherited = method === "POST" ? inheritedHeaders() : {};
     const nodes = this.#urls.length;
     const deadline = performance.now() + timeoutMs;
     // A node that hangs must leave time for the others.
@@ -92,6 +95,7 @@ export class Transport {
 
     for (let attempts = 1; !signal?.aborted; attempts++) {
       const headers = {
+        ...inherited,
         ...(body !== undefined && { "content-type": "application/json" }),
         "idempotency-key": encodeURI(idempotencyKey),
       };
@@ -191,7 +195,7 @@ async function attempt(
   const timer = setTimeout(abort, Math.max(timeoutMs, MIN_ATTEMPT_MS));
   signal?.addEventListener("abort", abort);
   try {
-    const response = await fetch(request, { signal: controller.signal });
+    const response = await untraced(() => fetch(request, { signal: controller.signal }));
     const body = parseObject(await response.text());
     return response.status === 204 || (response.ok && body) ? { result: body } : refusal(response, body);
   } catch (error) {

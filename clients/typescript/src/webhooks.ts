@@ -4,12 +4,12 @@ import { Webhook, WebhookVerificationError } from "standardwebhooks";
 
 import { clean } from "./config.js";
 import type { HeaderValues } from "./http.js";
-import { fromEnvelope, type Envelope, type Message } from "./message.js";
+import type { Envelope } from "./message.js";
 import type { BranchCall } from "./participant.js";
 import type { Schemas } from "./schema.js";
 
 export type HubCall =
-  | { kind: "message"; message: Omit<Message, "signal"> }
+  | { kind: "message"; envelope: Envelope }
   | { kind: "branch"; call: BranchCall }
   | { kind: "checkBack"; messageId: string };
 
@@ -47,7 +47,8 @@ export class Verifier {
     }
     // Content cannot pass for an envelope: its sender did not know the id.
     if (envelope?.id !== signedId) throw new WebhookVerificationError("Missing Hub-Signature");
-    return { kind: "message", message: fromEnvelope({ traceparent: headers.traceparent, ...envelope }) };
+    const { traceparent, tracestate } = headers;
+    return { kind: "message", envelope: { traceparent, tracestate, ...envelope } };
   }
 
   #verify(headers: HeaderValues, payload: Buffer | string): void {
@@ -87,6 +88,7 @@ function cloudEvent(headers: HeaderValues, content: unknown): Envelope {
     message_type: attribute("type"),
     content,
     sender_service: attribute("source"),
+    target_service: optional("target"),
     metadata: JSON.parse(optional("metadata") ?? "{}") as Envelope["metadata"],
     created_at: attribute("time"),
     attempt: Number(attribute("attempt")),

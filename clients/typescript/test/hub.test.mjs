@@ -8,21 +8,17 @@ import { setTimeout } from "node:timers/promises";
 import { Hub, Receiver } from "message-hub";
 import { HubServer } from "message-hub/testing";
 
+import { pullService } from "./support.mjs";
+
 const server = await HubServer.start();
 after(() => server.close());
-
-async function pullService(name) {
-  const hub = server.client(name);
-  await hub.register({ delivery: { mode: "pull" } });
-  return hub;
-}
 
 test("import and require give the same classes", () => {
   assert.equal(createRequire(import.meta.url)("message-hub").Hub, Hub);
 });
 
 test("the client sends in every way", async () => {
-  const hub = await pullService("shop");
+  const hub = await pullService(server, "shop");
   await hub.createTopic("orders");
   await hub.subscribe("orders", { message_types: ["pub*"] });
   const seen = [];
@@ -46,7 +42,7 @@ test("the client sends in every way", async () => {
 });
 
 test("a saga starts once for its key, and outlasts the wait for it", async () => {
-  const hub = await pullService("saga");
+  const hub = await pullService(server, "saga");
   const steps = [{ name: "pay", target_service: "saga", action: { message_type: "pay", content: null } }];
   const options = { idempotencyKey: "order-7", timeoutSeconds: 600 };
   const id = await hub.startSaga(steps, options);
@@ -65,7 +61,7 @@ test("a saga starts once for its key, and outlasts the wait for it", async () =>
 });
 
 test("a schedule belongs to the client's service, and shows its next runs", async () => {
-  const hub = await pullService("reports");
+  const hub = await pullService(server, "reports");
   const message = { target_service: "reports", message_type: "build", content: null };
   const schedule = await hub.setSchedule("leap", {
     cron: "30 2 29 2 *",
@@ -87,7 +83,7 @@ test("a refusal has its code, fields and cure", async () => {
 });
 
 test("a key names one message, whatever the order of the options", async () => {
-  const hub = await pullService("keys");
+  const hub = await pullService(server, "keys");
   const first = await hub.send("keys", "t", 1, { idempotencyKey: "日本 7", priority: 1, ttlSeconds: 60 });
   assert.equal(
     await hub.send("keys", "t", 1, { ttlSeconds: 60, priority: 1, idempotencyKey: "日本 7" }),
@@ -96,14 +92,14 @@ test("a key names one message, whatever the order of the options", async () => {
 });
 
 test("null is no idempotency key, and an object is refused", async () => {
-  const hub = await pullService("no-key");
+  const hub = await pullService(server, "no-key");
   const send = (idempotencyKey) => hub.send("no-key", "t", 1, { idempotencyKey });
   assert.notEqual(await send(null), await send(null));
   await assert.rejects(send({ id: 7 }), TypeError);
 });
 
 test("a request without a reply in time stays open", async () => {
-  const hub = await pullService("slow");
+  const hub = await pullService(server, "slow");
   await assert.rejects(hub.request("slow", "t", 1, { timeoutMs: 3000 }), {
     name: "ReplyTimeoutError",
     messageStatus: "pending",
@@ -129,7 +125,7 @@ test("an outbox that no transaction holds is an error", async () => {
 
 test("an outbox warns once if the hub cannot call its sender", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
-  const worker = await pullService("worker");
+  const worker = await pullService(server, "worker");
   const pushed = server.client("pushed");
   await pushed.register({ url: "http://127.0.0.1:1" });
   for (const hub of [worker, worker, server.client("unregistered"), pushed]) await hub.outbox(async () => {});
@@ -177,4 +173,54 @@ test("heartbeats register an instance again that was removed", { timeout: 60_000
     ({ instances } = await hub.call("GET", "/services/alive"));
   } while (instances.length === 0);
   assert.equal(instances[0].url, service.instances[0].url);
+});
+
+test("a batch is accepted whole or not at all, and once for its key", async () => {
+  const hub = await pullService(server, "bulk");
+  const message = { target_service: "bulk", message_type: "t", content: 1 };
+  await assert.rejects(hub.sendBatch([message, { ...message, target_service: "nobody" }]), {
+    name: "NotAcceptedError",
+  });
+
+  const send = () => hub.sendBatch([message, message], { idempotencyKey: "bulk" });
+  assert.deepEqual(await send(), await send());
+  assert.equal((await hub.call("GET", "/services/bulk/backlog")).depth, 2);
+});
+
+test("a held message with its own key is sent after earlier attempts were cancelled", async () => {
+  const hub = await pullService(server, "keyed");
+  const attempt = (commits) =>
+    hub.outbox(async (outbox) => {
+      outbox.send("keyed", "own", null, { idempotencyKey: "order-7" });
+      outbox.send("keyed", "plain", null);
+      const ids = await outbox.hold();
+      if (commits) return;
+
+      for (const id of ids) await hub.call("POST", `/messages/${id}/discard`);
+      throw new Error("crash");
+    });
+
+  await assert.rejects(attempt(false), /crash/);
+  await assert.rejects(attempt(false), /crash/);
+  await attempt(true);
+
+  const { items } = await hub.call("GET", "/messages?target_service=keyed");
+  assert.deepEqual(
+    items.map(({ status }) => status).filter((status) => status !== "cancelled"),
+    ["pending", "pending"],
+  );
+});
+
+test("a held outbox warns once about an ordering key, and about a missing database", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const hub = await pullService(server, "ordered");
+  for (const number of [1, 2]) {
+    await hub.outbox((outbox) => {
+      outbox.send("ordered", "t", number, { orderingKey: "k" });
+      return outbox.hold();
+    });
+  }
+
+  const count = (text) => warn.mock.calls.filter((call) => call.arguments[0].includes(text)).length;
+  assert.deepEqual([count("do not keep the order"), count("no `database`")], [1, 1]);
 });

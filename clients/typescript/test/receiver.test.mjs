@@ -1,14 +1,16 @@
 // A receiver, its inbox and its database, without a hub.
 
 import assert from "node:assert/strict";
-import { AsyncLocalStorage } from "node:async_hooks";
 import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
 import express from "express";
 import Sqlite from "libsql";
-import { MemoryInbox, Receiver, SQLiteDatabase } from "message-hub";
+import { MemoryInbox, outgoing, Receiver, Reject, schemaSql, SQLiteDatabase } from "message-hub";
+import { deliver } from "message-hub/testing";
+
+import { until } from "./support.mjs";
 
 test("a receiver serves nothing without a valid secret", () => {
   for (const secret of [undefined, "", "short", "not-base64-but-long-enough-to-be-a-secret"]) {
@@ -30,10 +32,13 @@ test("a transaction fails if the rollback of a nested one has undone its own sta
   const database = new SQLiteDatabase(new Sqlite(":memory:"));
   const outer = database.transaction(async (db) => {
     const steps = new EventEmitter();
-    const nested = database.transaction(() => {
-      steps.emit("begun");
-      return once(steps, "never");
-    });
+    const nested = database.transaction(
+      () => {
+        steps.emit("begun");
+        return once(steps, "never");
+      },
+      { within: db },
+    );
     await once(steps, "begun");
     db.exec("CREATE TABLE orders (id)");
     steps.emit("error", new Error("nested"));
@@ -72,14 +77,47 @@ test("once awaits a returned list of promises, and fails for a promise elsewhere
   await assert.rejects(database.once(() => ({ work: setTimeout(1) }))({ id: "b" }), /await it/);
 });
 
-test("work outside the context of a transaction survives its rollback", async () => {
-  const outside = AsyncLocalStorage.snapshot();
+test("a transaction of its own survives the rollback of the one that started it", async () => {
   const database = new SQLiteDatabase(new Sqlite(":memory:"));
   let independent;
   const failing = database.transaction(() => {
-    independent = outside(() => database.transaction(() => 7));
+    independent = database.transaction(() => 7, { within: null });
     throw new Error("failed");
   });
   await assert.rejects(failing, /failed/);
   assert.equal(await independent, 7);
+});
+
+test("a rejection among returned results is the handler's failure", async () => {
+  const run = (handler) => deliver(new Receiver().on("t", handler), "t");
+  const settle = (...reasons) => Promise.allSettled([1, ...reasons.map((reason) => Promise.reject(reason))]);
+
+  await assert.rejects(
+    run(() => settle(new Reject("no"), new Error("bug"))),
+    /bug/,
+  );
+  await assert.rejects(
+    run(async () => ({ results: await settle("text") })),
+    { cause: "text" },
+  );
+  await run(() => settle());
+  await run(() => [{ id: 7, status: "rejected", reason: "sold out" }]);
+});
+
+test("outgoing follows a synchronous transaction, and warns once if no relay runs", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const db = new Sqlite(":memory:");
+  db.exec(schemaSql("sqlite"));
+  db.exec("INSERT INTO hub_outgoing (message, created_at) VALUES ('{}', datetime('now', '-2 minutes'))");
+  const send = db.transaction((...contents) =>
+    contents.forEach((content) => outgoing(db).send("a", "t", content)),
+  );
+
+  send(1);
+  assert.throws(() => send(2, new Map()), /Map/);
+  assert.throws(() => outgoing(db).send("a", "t", 3), /has not begun/);
+  assert.deepEqual(db.prepare("SELECT message ->> 'content' FROM hub_outgoing").pluck().all(), [null, 1]);
+
+  await until(() => warn.mock.callCount() === 1);
+  assert.match(warn.mock.calls[0].arguments[0], /message-hub relay/);
 });

@@ -1,0 +1,36 @@
+// Never run: the compiler checks the types that an application gets.
+
+import { drizzle } from "drizzle-orm/node-postgres";
+import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
+import { Hub, outgoing, PostgresDatabase, Receiver } from "message-hub";
+import { DrizzleDatabase } from "message-hub/drizzle";
+import * as schema from "message-hub/drizzle/pg";
+import pg from "pg";
+import * as v from "valibot";
+import { z } from "zod";
+
+const hub = new Hub({ service: "shop" });
+const database = await DrizzleDatabase.open(drizzle(new pg.Pool(), { schema }), hub);
+
+new Receiver({ database })
+  .on(
+    "zod",
+    z.object({ at: z.coerce.date() }),
+    database.once(async ({ content }, tx) => {
+      // @ts-expect-error -- The schema has no such field.
+      void content.missing;
+      const row = await tx.query.hubOutgoing.findFirst();
+      await outgoing(tx).send("mail", "t", [content.at.getTime(), row?.id.toFixed()]);
+    }),
+  )
+  .on("valibot", v.object({ id: v.number() }), ({ content }) => content.id.toFixed())
+  .on<string>("unchecked", ({ content }) => content.trim());
+
+(await hub.request("a", "t", null, { reply: z.string() })).trim();
+await hub.sendBatch([{ topic: "a", message_type: "t", content: 1 }]);
+
+const other = await DrizzleDatabase.open(drizzlePostgresJs(""), hub);
+await other.transaction((tx) => tx.select().from(schema.hubInbox));
+
+const plain = await PostgresDatabase.open(new pg.Pool());
+await plain.transaction((client) => client.escapeLiteral("'"));

@@ -1,0 +1,79 @@
+/** The SDK's tables in SQLite. Export them from your schema, so that drizzle-kit manages them. */
+
+import { sql } from "drizzle-orm";
+import { index, integer, primaryKey, sqliteTable, text } from "drizzle-orm/sqlite-core";
+
+const writtenAt = (name: string) =>
+  text(name)
+    .notNull()
+    .default(sql`(CURRENT_TIMESTAMP)`);
+
+export const hubInbox = sqliteTable("hub_inbox", {
+  updatedAt: writtenAt("updated_at"),
+  messageId: text("message_id").primaryKey(),
+  reply: text("reply"),
+});
+
+export const hubOutbox = sqliteTable("hub_outbox", {
+  updatedAt: writtenAt("updated_at"),
+  messageId: text("message_id").primaryKey(),
+  state: text("state").notNull().default("committed"),
+});
+
+export const hubBranch = sqliteTable(
+  "hub_branch",
+  {
+    updatedAt: writtenAt("updated_at"),
+    txId: text("tx_id").notNull(),
+    branchId: text("branch_id").notNull(),
+    state: text("state").notNull(),
+    epoch: integer("epoch").notNull(),
+    deadline: text("deadline").notNull(),
+    metadata: text("metadata").notNull(),
+    reason: text("reason"),
+  },
+  (table) => [primaryKey({ columns: [table.txId, table.branchId] })],
+);
+
+export const hubSagaStep = sqliteTable(
+  "hub_saga_step",
+  {
+    updatedAt: writtenAt("updated_at"),
+    sagaId: text("saga_id").notNull(),
+    step: text("step").notNull(),
+    state: text("state").notNull(),
+    reply: text("reply"),
+  },
+  (table) => [primaryKey({ columns: [table.sagaId, table.step] })],
+);
+
+export const hubOutgoing = sqliteTable(
+  "hub_outgoing",
+  {
+    id: integer("id").primaryKey({ autoIncrement: true }),
+    idempotencyKey: text("idempotency_key")
+      .notNull()
+      .default(sql`(lower(hex(randomblob(16))))`),
+    createdAt: writtenAt("created_at"),
+    message: text("message").notNull(),
+    traceparent: text("traceparent"),
+    tracestate: text("tracestate"),
+    correlationId: text("correlation_id"),
+    status: text("status").notNull().default("pending"),
+    attempts: integer("attempts").notNull().default(0),
+    lastError: text("last_error"),
+    retryAt: text("retry_at"),
+    blockedKey: text("blocked_key"),
+  },
+  (table) => [
+    index("hub_outgoing_pending")
+      .on(table.id)
+      .where(sql`status = 'pending'`),
+    index("hub_outgoing_refused")
+      .on(table.retryAt)
+      .where(sql`status = 'refused'`),
+    index("hub_outgoing_blocked")
+      .on(table.blockedKey, table.status, table.id)
+      .where(sql`blocked_key IS NOT NULL`),
+  ],
+);

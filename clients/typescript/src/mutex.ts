@@ -1,0 +1,24 @@
+/** Runs functions one at a time, in the order of their calls. */
+export class Mutex {
+  #last = Promise.resolve();
+  #users = 0;
+
+  get isLocked(): boolean {
+    return this.#users > 0;
+  }
+
+  async run<T>(work: () => T | Promise<T>): Promise<T> {
+    const previous = this.#last;
+    let release = () => {};
+    this.#last = new Promise((resolve) => (release = resolve));
+    this.#users++;
+
+    try {
+      await previous;
+      return await work();
+    } finally {
+      this.#users--;
+      release();
+    }
+  }
+}

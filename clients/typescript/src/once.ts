@@ -1,0 +1,34 @@
+/** Handles a message in one transaction with its row in `hub_inbox`. */
+
+import type { Database } from "./database.js";
+import { Reject, type Message } from "./message.js";
+import { awaitResult, encodeReply } from "./outcome.js";
+
+const COMMITTED_EARLY =
+  "an earlier attempt committed by itself, and did not finish: check its work, and delete its row in hub_inbox before a replay";
+
+/** Runs the handler, unless the message is a repeat. Resolves to the reply. */
+export function runOnce<Connection, Content>(
+  database: Database<Connection>,
+  message: Message<Content>,
+  handler: (message: Message<Content>, connection: Connection) => unknown,
+): Promise<unknown> {
+  return database.transaction(async (connection): Promise<unknown> => {
+    // The update locks the row against a concurrent repeat.
+    const [recorded] = await database.query<[{ reply: string | null }]>(
+      connection,
+      `INSERT INTO hub_inbox (message_id) VALUES (?)
+       ON CONFLICT (message_id) DO UPDATE SET reply = coalesce(hub_inbox.reply, '') RETURNING reply`,
+      [message.id],
+    );
+    if (recorded.reply === "") throw new Reject(COMMITTED_EARLY);
+    if (recorded.reply !== null) return JSON.parse(recorded.reply);
+
+    const reply = encodeReply(message, await awaitResult(handler(message, connection)));
+    await database.query(connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", [
+      reply,
+      message.id,
+    ]);
+    return JSON.parse(reply);
+  });
+}

@@ -1,0 +1,79 @@
+/** Sends messages by inserting them into `hub_outgoing`, from where `message-hub relay` takes them. */
+
+import type { Executor } from "./adapter.js";
+import { currentAttempt } from "./attempt.js";
+import { detectExecutor } from "./drivers/detect.js";
+import { stringify } from "./json.js";
+import { toInput, type MessageOptions } from "./message.js";
+import { inherited } from "./propagation.js";
+import { warnIfNoRelay } from "./relay-check.js";
+import { Scope } from "./scope.js";
+import { traceSend } from "./tracing.js";
+
+const INSERT =
+  "INSERT INTO hub_outgoing (message, traceparent, tracestate, correlation_id) VALUES (?, ?, ?, ?)";
+/** A read must not fail the application's transaction, for want of a right or with a serialization conflict. */
+const RETURNING_MAY_READ = `RETURNING has_table_privilege('hub_outgoing', 'SELECT')
+  AND current_setting('transaction_isolation') <> 'serializable' AS readable`;
+const RELAY_CHECK_MS = 60_000;
+
+let nextRelayCheck = 0;
+
+/** The outbox of an open transaction: one of a `Database`, or your own with Drizzle or a plain driver. */
+export function outgoing(transaction: object): Outgoing {
+  const executor = Scope.of(transaction) ?? detectExecutor(transaction);
+  if (!executor)
+    throw new TypeError(
+      "outgoing needs the `tx` or the connection of a transaction, not a database or a pool",
+    );
+  return new Outgoing(executor);
+}
+
+/**
+ * Messages that are sent if, and only if, their transaction commits.
+ *
+ * With a synchronous driver, each method inserts or throws before it returns, so it works in a synchronous callback.
+ */
+export class Outgoing {
+  /** @internal */
+  constructor(private readonly executor: Executor) {}
+
+  /** Adds a message to a service. */
+  send(target: string, type: string, content: unknown, options: MessageOptions = {}): Promise<void> {
+    return traceSend(target, () =>
+      this.#insert(toInput(undefined, { target_service: target }, type, content, options)),
+    );
+  }
+
+  /** Adds a message to a topic. */
+  publish(topic: string, type: string, content: unknown, options: MessageOptions = {}): Promise<void> {
+    return traceSend(topic, () => this.#insert(toInput(undefined, { topic }, type, content, options)));
+  }
+
+  #insert(message: object): Promise<void> {
+    const { traceparent = null, tracestate = null, correlationId = null } = inherited();
+    const values = [stringify(message), traceparent, tracestate, correlationId];
+    if (Date.now() < nextRelayCheck)
+      return Promise.resolve(this.executor.query(INSERT, values)).then(() => {});
+
+    nextRelayCheck = Date.now() + RELAY_CHECK_MS;
+    const sql = this.executor.dialect === "postgres" ? `${INSERT} ${RETURNING_MAY_READ}` : INSERT;
+    return this.#checkRelay(this.executor.query(sql, values));
+  }
+
+  async #checkRelay(inserted: unknown[] | Promise<unknown[]>): Promise<void> {
+    const logger = currentAttempt.getStore()?.logger ?? console;
+    if (this.executor.dialect === "sqlite") {
+      await Promise.all([inserted, warnIfNoRelay(this.executor, logger)]);
+      return;
+    }
+
+    const [{ readable }] = (await inserted) as [{ readable: boolean }];
+    try {
+      if (readable) await warnIfNoRelay(this.executor, logger);
+    } catch (error) {
+      // An error of the server has aborted the transaction. Any other says that it is over already.
+      if (error instanceof Error && "severity" in error) throw error;
+    }
+  }
+}

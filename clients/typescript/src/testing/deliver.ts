@@ -1,0 +1,34 @@
+/** Runs a handler without a hub. */
+
+import { randomUUID } from "node:crypto";
+
+import { Attempt } from "../attempt.js";
+import { stringify } from "../json.js";
+import type { Message } from "../message.js";
+import { DROPPED_REPLY } from "../outcome.js";
+import type { Receiver } from "../receiver.js";
+
+/** Resolves to the reply as a caller gets it, or throws the handler's error. Pass an `id` to test a repeat. */
+export async function deliver(
+  receiver: Receiver,
+  type: string,
+  content: unknown,
+  fields: Partial<Omit<Message, "type" | "content" | "signal">> = {},
+): Promise<unknown> {
+  const envelope = {
+    id: randomUUID(),
+    message_type: type,
+    content: JSON.parse(stringify(content ?? null)) as unknown,
+    sender_service: "test",
+    metadata: {},
+    created_at: new Date().toISOString(),
+    attempt: 1,
+  };
+  const attempt = new Attempt(envelope, console);
+  Object.assign(attempt.message, fields);
+
+  const reply = await receiver.handlers.runOrThrow(attempt);
+  if (reply === DROPPED_REPLY)
+    throw new Error("the handler is done, but its reply is not JSON, or over 64 KiB");
+  return JSON.parse(reply);
+}

@@ -1,0 +1,181 @@
+/** Runs the real hub for tests. */
+
+import { execFile, spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
+import { mkdtemp, rm } from "node:fs/promises";
+import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { isDeepStrictEqual, promisify } from "node:util";
+
+import { Hub } from "../hub.js";
+import { Reject, Retry } from "../message.js";
+import type { Receiver } from "../receiver.js";
+import { SAGA_ACTIVE } from "../sagas.js";
+import type { Schemas } from "../schema.js";
+import { sleep } from "../timers.js";
+import { Relay } from "./relay.js";
+
+const POLL_MS = 20;
+
+/**
+ * An empty hub on free ports. `token` has every scope, and can act as any service.
+ *
+ * The program is MESSAGE_HUB_BIN, that of the package `message-hub-server`, or `message-hub` on the PATH.
+ */
+export class HubServer {
+  readonly #clients: Hub[] = [];
+  readonly #consumers: Promise<void>[] = [];
+  readonly #relays: Relay[] = [];
+  readonly #closing = new AbortController();
+  /** The first error of a handler. It is thrown once: its retries would fail a test that has expected it. */
+  #failure: { error: unknown; isThrown: boolean } | undefined;
+
+  private constructor(
+    readonly url: string,
+    readonly token: string,
+    readonly folder: string,
+    private readonly stop: () => Promise<void>,
+  ) {}
+
+  static async start({ nodes = 1 } = {}): Promise<HubServer> {
+    const folder = await mkdtemp(join(tmpdir(), "message-hub-"));
+    const args = ["dev", "--no-demo", "--port=0", `--nodes=${nodes}`, `--data=${join(folder, "data")}`];
+    // Little environment: the application's DATABASE_URL or SECRET_KEY is not meant for the hub.
+    const child = spawn(findProgram(), args, { env: { PATH: process.env.PATH } });
+    const closed = new Promise((resolve) => child.on("close", resolve));
+    const kill = () => void child.kill();
+    process.on("exit", kill);
+    const stop = async () => {
+      process.off("exit", kill);
+      kill();
+      await closed;
+      await rm(folder, { recursive: true, force: true });
+    };
+    try {
+      return new HubServer(...(await waitForStart(child)), folder, stop);
+    } catch (error) {
+      await stop();
+      throw error;
+    }
+  }
+
+  /** The environment variables that point a client at this hub. */
+  get env(): Record<string, string> {
+    return { MESSAGE_HUB_URL: this.url, MESSAGE_HUB_TOKEN: this.token };
+  }
+
+  /** A client that is closed with the hub. */
+  client(service: string): Hub {
+    const client = new Hub({ service, url: this.url, token: this.token });
+    this.#clients.push(client);
+    return client;
+  }
+
+  /**
+   * Consumes the messages of a pull service in the background, until the hub is closed.
+   *
+   * With `throwErrors`, `waitUntilIdle` or else `close` throws a handler's error, except `Retry` and `Reject`.
+   */
+  consume(service: string, receiver: Receiver, { throwErrors = false } = {}): void {
+    if (throwErrors) {
+      receiver.handlers.onError = (error) => {
+        if (!(error instanceof Retry || error instanceof Reject))
+          this.#failure ??= { error, isThrown: false };
+      };
+    }
+
+    this.#consumers.push(this.client(service).consume(receiver, { signal: this.#closing.signal }));
+  }
+
+  /** Sends the rows of a database's `hub_outgoing` as `sender`, until the hub is closed. */
+  relay(databaseUrl: string, { sender = "test" } = {}): void {
+    // libsql writes a path as `file:app.db`.
+    this.#relays.push(new Relay(findProgram(), databaseUrl.replace(/^file:(\/\/)?/, ""), sender, this.env));
+  }
+
+  /** Runs a command against this hub, such as `run("apply", "-f", "hub.yaml")`. Resolves to its output. */
+  async run(...args: string[]): Promise<string> {
+    return (await promisify(execFile)(findProgram(), args, { env: { ...process.env, ...this.env } })).stdout;
+  }
+
+  /** Waits until no saga runs, and no relay, service or topic has an open message, except held ones. */
+  async waitUntilIdle({ timeoutMs = 30_000 } = {}): Promise<void> {
+    const operator = this.client("operator");
+    const deadline = performance.now() + timeoutMs;
+    let previous: unknown;
+    for (;;) {
+      const unsent = await Promise.all(this.#relays.map((relay) => relay.unsent()));
+      const sagas = [];
+      for (const status of SAGA_ACTIVE) {
+        sagas.push(...(await operator.call<Schemas["SagaPage"]>("GET", `/sagas?status=${status}`)).items);
+      }
+      const { items } = await operator.call<Schemas["ServicePage"]>("GET", "/services?limit=1000");
+      const backlogs = await Promise.all(
+        items.map(({ name }) => operator.call<Schemas["BacklogView"]>("GET", `/services/${name}/backlog`)),
+      );
+      const open = backlogs
+        .filter(({ depth }) => depth > 0)
+        .map(({ service, depth }) => `${service}: ${depth}`)
+        .concat(
+          sagas.map(({ id }) => `saga ${id}`),
+          ...unsent,
+        );
+      this.#throwFailure();
+
+      // A handler may send to a service that was read already, so only two equal readings count.
+      if (open.length === 0 && isDeepStrictEqual(backlogs, previous)) return;
+      if (performance.now() > deadline)
+        throw new Error(`messages or sagas are still open: ${open.join(", ")}`);
+      previous = backlogs;
+      await sleep(POLL_MS);
+    }
+  }
+
+  /** Stops the hub, and deletes its data. */
+  async close(): Promise<void> {
+    for (const client of this.#clients) client.close();
+    this.#closing.abort();
+    await Promise.all([...this.#consumers, ...this.#relays.splice(0).map((relay) => relay.close())]).finally(
+      this.stop,
+    );
+    this.#throwFailure();
+  }
+
+  #throwFailure(): void {
+    if (!this.#failure || this.#failure.isThrown) return;
+    this.#failure.isThrown = true;
+    throw this.#failure.error;
+  }
+}
+
+function findProgram(): string {
+  if (process.env.MESSAGE_HUB_BIN) return process.env.MESSAGE_HUB_BIN;
+
+  // The ESM build has neither `require` nor `__dirname`.
+  const paths = [process.cwd(), ...(typeof __dirname === "string" ? [__dirname] : [])];
+  try {
+    return createRequire(process.execPath).resolve("message-hub-server/bin/message-hub", { paths });
+  } catch {
+    return "message-hub";
+  }
+}
+
+/** `dev` prints its addresses and a token once it is ready, and ends by itself if that takes a minute. */
+function waitForStart(child: ChildProcessWithoutNullStreams): Promise<[url: string, token: string]> {
+  return new Promise((resolve, reject) => {
+    let stdout = "";
+    let stderr = "";
+    child.stderr.setEncoding("utf8").on("data", (text: string) => (stderr += text));
+    child.stdout.setEncoding("utf8").on("data", (text: string) => {
+      stdout += text;
+      const [, url, token] = /MESSAGE_HUB_URL=(\S+)\n.*MESSAGE_HUB_TOKEN=(\S+)\n/.exec(stdout) ?? [];
+      if (url && token) resolve([url, token]);
+    });
+    child.on("close", () => reject(new Error(`the hub did not start:\n${stderr}`)));
+    child.on("error", (cause) =>
+      reject(
+        new Error("cannot run message-hub: install message-hub-server, or set MESSAGE_HUB_BIN", { cause }),
+      ),
+    );
+  });
+}

@@ -1,0 +1,148 @@
+// Drizzle with a real database, hub and relay.
+
+import assert from "node:assert/strict";
+import { after, beforeEach, test } from "node:test";
+
+import { TransactionRollbackError } from "drizzle-orm";
+import { outgoing, Receiver, Retry } from "message-hub";
+import { DrizzleDatabase } from "message-hub/drizzle";
+import { deliver, HubServer } from "message-hub/testing";
+import { z } from "zod";
+
+import { pullService } from "../support.mjs";
+import { close, db, effects, isPostgres, migrate, query, url } from "./open.mjs";
+
+const server = await HubServer.start();
+after(() => server.close().finally(close));
+
+const hub = await pullService(server, "shop");
+await assert.rejects(DrizzleDatabase.open(db, hub), /cannot read hub_inbox: export/);
+await migrate();
+const database = await DrizzleDatabase.open(db, hub);
+
+const mails = [];
+const receiver = new Receiver().on("mail", ({ content }) => void mails.push(content));
+server.consume("shop", receiver);
+server.relay(url);
+
+const write = (tx, name) => tx.insert(effects).values({ name });
+const mail = (tx, name) => outgoing(tx).send("shop", "mail", name);
+const ignore = () => {};
+
+async function assertOutcome(names, sent = []) {
+  await server.waitUntilIdle();
+  assert.deepEqual([await query("SELECT name FROM effects ORDER BY name"), mails.sort()], [names, sent]);
+}
+
+beforeEach(async () => {
+  mails.length = 0;
+  await db.delete(effects);
+});
+
+test("a handler that fails twice charges and sends once", async () => {
+  receiver.on(
+    "charge",
+    database.once(async ({ attempt }, tx) => {
+      await write(tx, "charge");
+      await mail(tx, "row");
+      await database.outbox(hub, (_, outbox) => outbox.send("shop", "mail", "held"));
+      if (attempt < 3) throw new Retry();
+      return [attempt, await tx.query.effects.findMany()];
+    }),
+  );
+
+  assert.deepEqual(await hub.request("shop", "charge", null), [3, [{ name: "charge" }]]);
+  await assertOutcome(["charge"], ["held", "row"]);
+});
+
+test("replicas that get the same message at once handle it once", async () => {
+  const replica = () =>
+    new Receiver().on(
+      "t",
+      database.once(async (_, tx) => void (await write(tx, "once"))),
+    );
+  await Promise.all([1, 2, 3].map(() => deliver(replica(), "t", null, { id: "same" })));
+  await assertOutcome(["once"]);
+});
+
+for (const [owner, source] of Object.entries({ "the SDK": database, Drizzle: db })) {
+  test(`a transaction of ${owner} sends nothing from a rolled-back savepoint, or after its end`, async () => {
+    const ended = await source.transaction(async (tx) => {
+      const undone = tx.transaction((savepoint) =>
+        mail(savepoint, "undone").then(() => savepoint.rollback()),
+      );
+      await assert.rejects(undone, TransactionRollbackError);
+      await mail(tx, "kept");
+      return tx;
+    });
+
+    await assert.rejects(async () => mail(ended, "late"), /ended|closed/);
+    assert.throws(() => outgoing(db), /not a database or a pool/);
+    await assertOutcome([], ["kept"]);
+  });
+}
+
+test("a savepoint that fails leaves a concurrent one alone", async () => {
+  await database.transaction((tx) =>
+    Promise.allSettled([
+      tx.transaction((inner) => write(inner, "undone").then(() => query("SELECT missing", inner))),
+      tx.transaction((inner) => write(inner, "kept")),
+    ]),
+  );
+  await assertOutcome(["kept"]);
+});
+
+test("a transaction that the handler has ended or aborted commits nothing", async () => {
+  const aborting = `INSERT ${isPostgres ? "" : "OR ROLLBACK"} INTO hub_inbox (message_id) VALUES ('a'), ('a')`;
+  for (const statement of ["ROLLBACK", aborting, "COMMIT"]) {
+    let kept;
+    const result = database.transaction(async (tx) => {
+      kept = tx;
+      await write(tx, "before");
+      await query(statement, tx).catch(ignore);
+      await write(tx, "after").catch(ignore);
+      if (statement === "COMMIT") throw new Error();
+    });
+
+    await assert.rejects(result);
+    await assert.rejects(write(kept, "late").execute());
+  }
+  await assertOutcome([]);
+});
+
+test("a saga whose step has an invalid content is compensated", async () => {
+  receiver.on(
+    "gold.*",
+    z.int(),
+    database.once(async ({ type, content }, tx) => void (await write(tx, `${type} ${content}`))),
+  );
+  const steps = [10, "ten"].map((content) => ({
+    name: `pay-${content}`,
+    target_service: "shop",
+    action: { message_type: "gold.charge", content },
+    compensation: { message_type: "gold.refund", content },
+  }));
+
+  assert.equal((await hub.waitForSaga(await hub.startSaga(steps))).status, "compensated");
+  await assertOutcome(["gold.charge 10", "gold.refund 10"]);
+});
+
+if (isPostgres) {
+  test("a lost connection fails its transaction, and no other", async () => {
+    let terminated;
+    const result = database.transaction(async (tx) => {
+      const [pid] = await query("SELECT pg_backend_pid()", tx);
+      terminated = await query(`SELECT pg_terminate_backend(${pid}, 30000)`);
+      await write(tx, "lost").catch(ignore);
+
+      // The pool replaces the connection.
+      await Promise.allSettled(Array.from({ length: 10 }, () => query("SELECT 1")));
+      await write(tx, "lost").catch(ignore);
+    });
+
+    await assert.rejects(result);
+    assert.deepEqual(terminated, [true]);
+    await database.transaction((tx) => write(tx, "next"));
+    await assertOutcome(["next"]);
+  });
+}
