@@ -1,25 +1,30 @@
 /** Keeps the bag of each character: its owner's name, and up to three items, or five in a large bag. */
 
-import express from "express";
-import Sqlite from "libsql";
-import { Participant, Receiver, Reject, SQLiteDatabase } from "message-hub";
+import { and, eq, gt, not, sql } from "drizzle-orm";
+import Fastify from "fastify";
+import { Hub, Participant, Receiver, Reject, type Branch } from "message-hub";
+import { DrizzleDatabase } from "message-hub/drizzle";
+import { z } from "zod";
 
-const database = new SQLiteDatabase(new Sqlite("inventory.db"));
-await database.transaction((db) => {
-  db.exec("CREATE TABLE IF NOT EXISTS bags (id INTEGER PRIMARY KEY, owner, free_slots DEFAULT 3, large)");
-  db.exec("CREATE TABLE IF NOT EXISTS items (bag INTEGER, name)");
-});
+import { bags, db, items } from "./inventory-db.js";
+
+const Character = z.object({ id: z.int(), name: z.string() });
+const BagOrder = z.object({ id: z.int() });
+
+const database = await DrizzleDatabase.open(db, new Hub({ service: "inventory" }));
+const addSlots = (count: number) => ({ freeSlots: sql`${bags.freeSlots} + ${count}` });
 
 const participant = new Participant(database, {
-  prepare({ ownMetadata }, db) {
-    const reserve = db.prepare("UPDATE bags SET free_slots = free_slots - 1 WHERE id = ? AND free_slots > 0");
-    if (reserve.run(ownMetadata.id).changes === 0) throw new Reject("no room in the bag");
+  async prepare({ ownMetadata }: Branch<{ id: number; item: string }>, tx) {
+    const hasRoom = and(eq(bags.id, ownMetadata.id), gt(bags.freeSlots, 0));
+    const { rowsAffected } = await tx.update(bags).set(addSlots(-1)).where(hasRoom);
+    if (rowsAffected === 0) throw new Reject("no room in the bag");
   },
-  commit({ ownMetadata }, db) {
-    db.prepare("INSERT INTO items VALUES (?, ?)").run(ownMetadata.id, ownMetadata.item);
+  async commit({ ownMetadata }, tx) {
+    await tx.insert(items).values({ bag: ownMetadata.id, name: ownMetadata.item });
   },
-  abort({ ownMetadata }, db) {
-    db.prepare("UPDATE bags SET free_slots = free_slots + 1 WHERE id = ?").run(ownMetadata.id);
+  async abort({ ownMetadata }, tx) {
+    await tx.update(bags).set(addSlots(1)).where(eq(bags.id, ownMetadata.id));
   },
 });
 
@@ -28,32 +33,35 @@ const receiver = new Receiver({ secret: process.env.INVENTORY_SECRET, participan
 // The events of a character arrive in order, so the last name wins.
 receiver.on(
   "character.*",
-  database.once<{ id: number; name: string }>(({ content }, db) => {
-    const sql = "INSERT INTO bags (id, owner) VALUES (?, ?) ON CONFLICT DO UPDATE SET owner = excluded.owner";
-    db.prepare(sql).run(content.id, content.name);
+  Character,
+  database.once(async ({ content: { id, name: owner } }, tx) => {
+    await tx.insert(bags).values({ id, owner }).onConflictDoUpdate({ target: bags.id, set: { owner } });
   }),
 );
 
 receiver.on(
   "bag.enlarge",
-  database.once<{ id: number }>(({ content }, db) => {
-    const sql = "UPDATE bags SET large = 1, free_slots = free_slots + 2 WHERE id = ? AND large IS NULL";
-    if (db.prepare(sql).run(content.id).changes === 0) throw new Reject("there is no larger bag");
+  BagOrder,
+  database.once(async ({ content }, tx) => {
+    const isSmall = and(eq(bags.id, content.id), not(bags.large));
+    const { rowsAffected } = await tx
+      .update(bags)
+      .set({ large: true, ...addSlots(2) })
+      .where(isSmall);
+    if (rowsAffected === 0) throw new Reject("there is no larger bag");
   }),
 );
 
-receiver.on("records.prune", () => database.prune());
+const app = Fastify();
+app.register(receiver.fastify(), { prefix: "/hub" });
 
-const app = express();
-app.use("/hub", receiver.express());
-app.get("/bags/:id", async ({ params }, response) => {
-  const bag = await database.transaction((db) => {
-    const [row] = db.prepare("SELECT owner, free_slots FROM bags WHERE id = ?").all(params.id);
-    return (
-      row && { ...row, items: db.prepare("SELECT name FROM items WHERE bag = ?").pluck().all(params.id) }
-    );
-  });
-  if (bag) response.json(bag);
-  else response.sendStatus(404);
+app.get<{ Params: { id: string } }>("/bags/:id", async ({ params }, reply) => {
+  const id = Number(params.id) || 0;
+  const [bag] = await db.select().from(bags).where(eq(bags.id, id));
+  if (!bag) return reply.callNotFound();
+
+  const contents = await db.select().from(items).where(eq(items.bag, id));
+  return { owner: bag.owner, free_slots: bag.freeSlots, items: contents.map(({ name }) => name) };
 });
-app.listen(9103, "127.0.0.1");
+
+await app.listen({ host: "127.0.0.1", port: 9103 });
