@@ -6,8 +6,18 @@ import psycopg
 import pytest
 from owner import owner_label
 
+from message_hub._commits import databases
+from message_hub._warnings import warn_once
 from message_hub.testing import HubServer
 from support import run, unique_name, until
+
+
+@pytest.fixture(autouse=True)
+def reset_sdk():
+    """Manual outboxes look into every database of the process, and some warnings appear only once."""
+    warn_once.cache_clear()
+    yield
+    databases.clear()
 
 
 @pytest.fixture(scope="module")
@@ -66,3 +76,15 @@ def database(request, tmp_path):
 @pytest.fixture
 def db(database):
     return database[0]
+
+
+@pytest.fixture
+def database_url(request, tmp_path):
+    """An empty database, for clients that take no search path. The default is SQLite."""
+    if getattr(request, "param", "sqlite") == "sqlite":
+        return f"sqlite:///{tmp_path}/app.db"
+
+    name, postgres = unique_name(), request.getfixturevalue("postgres")
+    with psycopg.connect(postgres, autocommit=True) as connection:
+        connection.execute(f"CREATE DATABASE {name}")
+    return postgres.removesuffix("test") + name

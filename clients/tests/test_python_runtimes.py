@@ -20,7 +20,6 @@ from message_hub import (
     Receiver,
     SQLiteDatabase,
 )
-from message_hub._commits import databases
 from message_hub._participant import Branch, BranchCall
 from support import (
     PROJECT,
@@ -35,13 +34,6 @@ from support import (
     unique_name,
     until,
 )
-
-
-@pytest.fixture(autouse=True)
-def forget_databases():
-    """The outboxes of later tests would look into them."""
-    yield
-    databases.clear()
 
 
 @pytest.fixture

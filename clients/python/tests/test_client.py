@@ -154,3 +154,14 @@ def test_a_full_inbox_forgets_its_oldest_message():
     for name in "abc":
         inbox.set(name, "1")
     assert [inbox.get(name) for name in "abc"] == [None, "1", "1"]
+
+
+def test_a_batch_is_accepted_whole_and_once_or_not_at_all(hub):
+    batch = [{"target_service": "shop", "message_type": "t", "content": number} for number in range(3)]
+    with pytest.raises(NotAcceptedError, match="HUB-1202"):
+        hub.send_batch([*batch, batch[0] | {"target_service": "nobody"}])
+
+    ids = hub.send_batch(batch, idempotency_key="same")
+    assert hub.send_batch(batch, idempotency_key="same") == ids
+    assert [hub.call("GET", f"/messages/{one}")["content"] for one in ids] == [0, 1, 2]
+    assert len(hub.call("GET", "/messages")["items"]) == 3

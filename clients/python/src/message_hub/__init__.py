@@ -1,5 +1,6 @@
 """Send and receive messages through Message Hub."""
 
+from ._adapter import DatabaseAdapter
 from ._async_client import AsyncHub
 from ._batches import AsyncOutbox, Outbox, Transaction
 from ._calls import MessageOptions, ServiceSettings
@@ -16,6 +17,7 @@ from ._errors import (
 )
 from ._inbox import Inbox, MemoryInbox
 from ._message import Message, Reject, Retry, SagaContext, ScheduleRun
+from ._outgoing import Outgoing, outgoing
 from ._participant import Branch, Participant
 from ._receiver import Receiver
 
@@ -24,6 +26,7 @@ __all__ = [
     "AsyncOutbox",
     "Branch",
     "Database",
+    "DatabaseAdapter",
     "Hub",
     "HubError",
     "Inbox",
@@ -32,6 +35,7 @@ __all__ = [
     "MessageOptions",
     "NotAcceptedError",
     "Outbox",
+    "Outgoing",
     "Participant",
     "PostgresDatabase",
     "Receiver",
@@ -46,4 +50,5 @@ __all__ = [
     "ServiceSettings",
     "Transaction",
     "UnknownOutcomeError",
+    "outgoing",
 ]

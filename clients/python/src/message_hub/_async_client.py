@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
 
@@ -16,7 +16,9 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport
-from .types import RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
+from .types import MessageInput, RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
+
+ReplyT = TypeVar("ReplyT")
 
 
 class AsyncHub:
@@ -53,19 +55,55 @@ class AsyncHub:
         accepted = await self._transport.run(call)
         return str(accepted["id"])
 
+    async def send_batch(
+        self, messages: Sequence[MessageInput], *, idempotency_key: str | None = None
+    ) -> list[str]:
+        """Sends up to 1,000 messages, all or none. Returns their ids once they are durable."""
+        if not messages:
+            return []
+        batch = await self._transport.run(_calls.send_batch(self.service, messages, idempotency_key))
+        return [accepted["id"] for accepted in batch["results"]]
+
+    @overload
     async def request(
         self,
         target: str,
         message_type: str,
         content: object,
         *,
+        reply_type: type[ReplyT],
+        timeout: float = 30,
+        **options: Unpack[MessageOptions],
+    ) -> ReplyT: ...
+
+    @overload
+    async def request(
+        self,
+        target: str,
+        message_type: str,
+        content: object,
+        *,
+        reply_type: object = None,
+        timeout: float = 30,
+        **options: Unpack[MessageOptions],
+    ) -> Any: ...
+
+    async def request(
+        self,
+        target: str,
+        message_type: str,
+        content: object,
+        *,
+        reply_type: object = None,
         timeout: float = 30,
         **options: Unpack[MessageOptions],
     ) -> Any:
-        """Sends a message, and returns what its handler returns. Raises `ReplyError` without such a reply."""
-        wait = ReplyWait(
-            _calls.send(self.service, {"target_service": target}, message_type, content, options), timeout
-        )
+        """Sends a message, and returns what its handler returns. Raises `ReplyError` without such a reply.
+
+        Pydantic validates the reply as `reply_type`.
+        """
+        send = _calls.send(self.service, {"target_service": target}, message_type, content, options)
+        wait = ReplyWait(send, timeout, reply_type)
         while call := wait.next_call():
             try:
                 wait.outcome = await self._transport.run(call)

@@ -1,8 +1,9 @@
 """Messages that a block collects, to send them with a local or a distributed transaction."""
 
+import asyncio
 import copy
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from typing_extensions import Self, Unpack
@@ -13,7 +14,8 @@ from ._commits import may_confirm
 from ._errors import NO_SERVICE, HubError, NotAcceptedError
 from ._runtime import in_thread
 from ._scope import open_scopes
-from ._transport import AsyncTransport, Transport
+from ._transport import AsyncTransport
+from ._warnings import warn_once
 from .types import DecidedView, ServiceView
 
 logger = logging.getLogger("message_hub")
@@ -98,10 +100,33 @@ class _HeldBatch(_Batch):
     def _hold_call(self) -> Call | None:
         self._require_open()
         self._is_closed = True
-        body = {"messages": [message | _CHECK_BACK for message in self._messages]}
-        return Call("POST", "/messages/batch?hold=true&atomic=true", body) if self._messages else None
+        if not self._messages:
+            return None
 
-    def _on_held(self, response: Mapping[str, Any]) -> list[str]:
+        if any(message.get("ordering_key") is not None for message in self._messages):
+            warn_once(
+                f"held messages of {self._sender} do not keep the order of their key across a crash:"
+                " use `outgoing`"
+            )
+        body = {"messages": [message | _CHECK_BACK for message in self._messages]}
+        return Call(
+            "POST",
+            "/messages/batch?hold=true&atomic=true",
+            body,
+            destination=_calls.destination(self._messages),
+        )
+
+    def _on_held(self, call: Call, response: Mapping[str, Any]) -> Call | None:
+        """Returns the call to repeat, if a check-back has cancelled a message of an earlier attempt."""
+        must_repeat = False
+        for message, result in zip(call.body["messages"], response["results"], strict=True):
+            if result["status"] == "cancelled" and message.get("idempotency_key") is not None:
+                # Every attempt derives the same key, so only one of them can send the message.
+                message["idempotency_key"] = f"after-{result['id']}"
+                must_repeat = True
+        if must_repeat:
+            return call
+
         for result in response["results"]:
             if result["status"] != "held":
                 raise NotAcceptedError(
@@ -109,7 +134,7 @@ class _HeldBatch(_Batch):
                     " use a new key, or none"
                 )
         self._ids = [result["id"] for result in response["results"]]
-        return list(self._ids)
+        return None
 
     def _close(self, error: object) -> bool:
         """Returns whether there may be messages to confirm."""
@@ -128,15 +153,17 @@ class _HeldBatch(_Batch):
 class Outbox(_HeldBatch):
     """Messages that are delivered if, and only if, a local transaction commits."""
 
-    def __init__(self, sender: str, transport: Transport, check_sender: bool) -> None:
+    def __init__(self, sender: str, run: Callable[[Call], Any], check_sender: bool) -> None:
         super().__init__(sender)
-        self._transport = transport
+        self._run = run
         self._check_sender = check_sender
 
     def hold(self) -> list[str]:
         """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
         call = self._hold_call()
-        return self._on_held(self._transport.run(call)) if call else []
+        while call:
+            call = self._on_held(call, self._run(call))
+        return list(self._ids)
 
     def __enter__(self) -> Self:
         self._warn_without_check_backs()
@@ -153,7 +180,7 @@ class Outbox(_HeldBatch):
     def _warn_without_check_backs(self) -> None:
         if self._check_sender:
             try:
-                self._on_sender(self._transport.run(self._sender_call()))
+                self._on_sender(self._run(self._sender_call()))
             except HubError as error:
                 self._on_sender(error)
 
@@ -164,7 +191,7 @@ class Outbox(_HeldBatch):
     def _confirm(self) -> None:
         try:
             for call in self._confirm_calls():
-                self._transport.run(call)
+                self._run(call)
         except Exception as error:
             logger.warning(_UNCONFIRMED, error)
 
@@ -180,7 +207,9 @@ class AsyncOutbox(_HeldBatch):
     async def hold(self) -> list[str]:
         """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
         call = self._hold_call()
-        return self._on_held(await self._transport.run(call)) if call else []
+        while call:
+            call = self._on_held(call, await self._transport.run(call))
+        return list(self._ids)
 
     async def __aenter__(self) -> Self:
         if self._check_sender:
@@ -191,7 +220,8 @@ class AsyncOutbox(_HeldBatch):
         return self
 
     async def __aexit__(self, error_type: object, *_: object) -> None:
-        if not self._close(error_type) or not await in_thread(lambda: may_confirm(self._ids[0])):
+        loop = asyncio.get_running_loop()
+        if not self._close(error_type) or not await in_thread(lambda: may_confirm(self._ids[0], loop)):
             return
         try:
             for call in self._confirm_calls():

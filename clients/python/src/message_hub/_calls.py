@@ -12,11 +12,13 @@ from urllib.parse import quote, urlsplit
 from ._errors import ReplyError, ReplyTimeoutError
 from ._json import loads
 from ._outcome import DROPPED_REPLY
+from ._validation import InvalidError, validator
 from .types import (
     BreakerInput,
     DeliveryInput,
     HealthCheckInput,
     InstanceInput,
+    MessageInput,
     RegisteredView,
     RetryInput,
     SagaStepInput,
@@ -80,6 +82,8 @@ class Call:
     wait: float = 0
     # Seconds for all attempts; by default, the client's timeout and `wait`.
     timeout: float | None = None
+    # The service or topic in the name of the producer span. A call without one has no span.
+    destination: str | None = None
 
 
 def path(*segments: str) -> str:
@@ -107,7 +111,24 @@ def send(
 ) -> Call:
     body = message(sender, recipient, message_type, content, options)
     key = body.pop("idempotency_key", None)
-    return Call("POST", "/messages", body, new_key() if key is None else str(key))
+    return Call("POST", "/messages", body, _key_or_new(key), destination=destination([body]))
+
+
+def send_batch(sender: str, messages: Sequence[MessageInput], key: str | None) -> Call:
+    body = {"messages": [{"sender_service": sender, **dict(sorted(one.items()))} for one in messages]}
+    return Call(
+        "POST", "/messages/batch?atomic=true", body, _key_or_new(key), destination=destination(messages)
+    )
+
+
+def destination(messages: Sequence[Mapping[str, Any]]) -> str:
+    """The service or topic of all messages. It is empty if they have several."""
+    names = {one.get("target_service") or one.get("topic") for one in messages}
+    return str(names.pop()) if len(names) == 1 else ""
+
+
+def _key_or_new(key: object) -> str:
+    return new_key() if key is None else str(key)
 
 
 def subscribe(
@@ -124,7 +145,7 @@ def start_saga(
     sender: str, steps: Sequence[SagaStepInput], timeout_seconds: int | None, key: str | None
 ) -> Call:
     body = {"sender_service": sender, "timeout_seconds": timeout_seconds, "steps": steps}
-    return Call("POST", "/sagas", body, new_key() if key is None else str(key))
+    return Call("POST", "/sagas", body, _key_or_new(key))
 
 
 def saga_polls(saga_id: str, timeout: float) -> Iterator[Call]:
@@ -172,10 +193,11 @@ def _address(url: str) -> tuple[object, ...]:
 class ReplyWait:
     """Repeats a send until its message has ended. Short waits leave time to fail over if a node hangs."""
 
-    def __init__(self, call: Call, timeout: float) -> None:
+    def __init__(self, call: Call, timeout: float, reply_type: Any = None) -> None:
         if timeout <= 0:
             raise ValueError("timeout must be more than 0 seconds")
         self._call = call
+        self._validate = None if reply_type is None else validator(reply_type)
         self._max_wait = min(timeout / 3, _MAX_WAIT)
         self._deadline = time.monotonic() + timeout
         # The last response; empty until the hub has accepted the message.
@@ -186,7 +208,8 @@ class ReplyWait:
         if self.outcome and (left <= 0 or not self._is_open()):
             return None
         wait = math.ceil(min(left, self._max_wait))
-        return replace(self._call, path=f"/messages?wait={wait}", wait=wait, timeout=left + _ACCEPT_TIME)
+        call = replace(self._call, destination=None) if self.outcome else self._call
+        return replace(call, path=f"/messages?wait={wait}", wait=wait, timeout=left + _ACCEPT_TIME)
 
     def timeout_error(self) -> ReplyTimeoutError:
         hint = f"message-hub messages get {self.outcome['id']}"
@@ -204,7 +227,14 @@ class ReplyWait:
             raise ReplyError(
                 "the request was delivered, but its reply was cut off, not JSON, or over 64 KiB", self.outcome
             )
-        return None if reply["body"] == "" else reply["body"]
+
+        body = None if reply["body"] == "" else reply["body"]
+        try:
+            return self._validate(body) if self._validate else body
+        except InvalidError as error:
+            raise ReplyError(
+                f"the request was delivered, but its reply is invalid: {error}", self.outcome
+            ) from None
 
     def _is_open(self) -> bool:
         return self.outcome["status"] in ("pending", "delivering", "retrying")

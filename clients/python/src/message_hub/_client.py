@@ -4,7 +4,7 @@ import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
 
@@ -17,7 +17,9 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import Transport
-from .types import RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
+from .types import MessageInput, RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
+
+ReplyT = TypeVar("ReplyT")
 
 
 class Hub:
@@ -56,19 +58,55 @@ class Hub:
         accepted = self._transport.run(call)
         return str(accepted["id"])
 
+    def send_batch(
+        self, messages: Sequence[MessageInput], *, idempotency_key: str | None = None
+    ) -> list[str]:
+        """Sends up to 1,000 messages, all or none. Returns their ids once they are durable."""
+        if not messages:
+            return []
+        batch = self._transport.run(_calls.send_batch(self.service, messages, idempotency_key))
+        return [accepted["id"] for accepted in batch["results"]]
+
+    @overload
     def request(
         self,
         target: str,
         message_type: str,
         content: object,
         *,
+        reply_type: type[ReplyT],
+        timeout: float = 30,
+        **options: Unpack[MessageOptions],
+    ) -> ReplyT: ...
+
+    @overload
+    def request(
+        self,
+        target: str,
+        message_type: str,
+        content: object,
+        *,
+        reply_type: object = None,
+        timeout: float = 30,
+        **options: Unpack[MessageOptions],
+    ) -> Any: ...
+
+    def request(
+        self,
+        target: str,
+        message_type: str,
+        content: object,
+        *,
+        reply_type: object = None,
         timeout: float = 30,
         **options: Unpack[MessageOptions],
     ) -> Any:
-        """Sends a message, and returns what its handler returns. Raises `ReplyError` without such a reply."""
-        wait = ReplyWait(
-            _calls.send(self.service, {"target_service": target}, message_type, content, options), timeout
-        )
+        """Sends a message, and returns what its handler returns. Raises `ReplyError` without such a reply.
+
+        Pydantic validates the reply as `reply_type`.
+        """
+        send = _calls.send(self.service, {"target_service": target}, message_type, content, options)
+        wait = ReplyWait(send, timeout, reply_type)
         while call := wait.next_call():
             try:
                 wait.outcome = self._transport.run(call)
@@ -123,7 +161,7 @@ class Hub:
     def outbox(self) -> Outbox:
         """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
         is_first, self._is_sender_checked = not self._is_sender_checked, True
-        return Outbox(self.service, self._transport, check_sender=is_first)
+        return Outbox(self.service, self._transport.run, check_sender=is_first)
 
     @contextmanager
     def transaction(

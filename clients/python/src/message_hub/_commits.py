@@ -1,11 +1,12 @@
 """Finds out whether the application has committed the transaction of a manual outbox."""
 
+import asyncio
 import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
-from ._runtime import submit
+from ._warnings import warn_once
 
 if TYPE_CHECKING:
     from ._database import Database
@@ -19,12 +20,20 @@ _READ_SECONDS = 3
 databases: WeakSet["Database[Any]"] = WeakSet()
 
 
-def may_confirm(message_id: str) -> bool:
+def may_confirm(message_id: str, loop: asyncio.AbstractEventLoop | None = None) -> bool:
     """Without any database, only the application's word is left."""
-    reads = [submit(partial(database._has_committed, message_id)) for database in list(databases)]
-    if not reads:
+    if not databases:
+        warn_once(
+            "this process has no `database`, so `hub.outbox()` cannot see whether you have committed:"
+            " create one, or let the error of a failed commit leave the block"
+        )
         return True
 
+    reads = [
+        database._submit(partial(database._has_committed, message_id), loop)
+        for database in list(databases)
+        if loop or not database._is_async
+    ]
     cause = "hub_outbox has no committed row for it"
     for read in reads:
         try:

@@ -9,7 +9,7 @@ import logging
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import aclosing, nullcontext
+from contextlib import aclosing, closing, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,6 +24,7 @@ from ._outcome import classify
 from ._receiver import Receiver
 from ._runtime import submit
 from ._signals import stop_on_signal
+from ._tracing import untraced
 from ._transport import AsyncTransport
 
 logger = logging.getLogger("message_hub")
@@ -75,7 +76,8 @@ class Consumer:
         """Async handlers run in the caller's event loop."""
         loop = asyncio.get_running_loop()
         cancelled = threading.Event()
-        with stop_on_signal() if stop is None else nullcontext(stop) as event:
+        maintenance = self._receiver._maintain(self._config, self._service, loop)
+        with closing(maintenance), stop_on_signal() if stop is None else nullcontext(stop) as event:
             consume = self._consume(loop, lambda: event.is_set() or cancelled.is_set(), shutdown_timeout)
             done = asyncio.wrap_future(submit(lambda: asyncio.run(consume)))
             try:
@@ -91,7 +93,10 @@ class Consumer:
             poller = asyncio.create_task(self._poll(loop, is_stopping))
             tasks = [poller]
             if database := self._receiver._database:
-                tasks.append(asyncio.create_task(poll_check_backs(self._transport, self._service, database)))
+                with untraced():
+                    tasks.append(
+                        asyncio.create_task(poll_check_backs(self._transport, self._service, database, loop))
+                    )
 
             while not is_stopping() and not poller.done():
                 await asyncio.wait([poller], timeout=_STOP_CHECK_SECONDS)
@@ -143,7 +148,8 @@ class Consumer:
         body = {"max": count, "lease_seconds": self._lease_seconds, "wait_seconds": _POLL_SECONDS}
         call = Call("POST", path("services", self._service, "receive"), body, wait=_POLL_SECONDS)
         try:
-            batch = await self._transport.run(call)
+            with untraced():
+                batch = await self._transport.run(call)
             messages = [from_envelope(envelope) for envelope in batch["messages"]]
         except Exception as error:
             if self._is_lasting_refusal(error):

@@ -1,38 +1,37 @@
 """The SDK's tables in the service's own database: handled and held messages, branches and saga steps."""
 
+import asyncio
 import inspect
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta, timezone
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ._batches import Outbox
 from ._json import loads
-from ._message import Message, Reject
+from ._message import ContentT, Message, Reject
 from ._outcome import encode_reply, require_done
+from ._runtime import submit
 from ._saga_steps import run_step
 from ._scope import Scope, enclosing_scope
+from ._validation import content_parser
 
 if TYPE_CHECKING:
     from ._client import Hub
 
 
-class _Connection(Protocol):
-    def execute(self, sql: Any, parameters: Any, /) -> Any: ...
+T = TypeVar("T")
+ConnectionT = TypeVar("ConnectionT")
 
+# It outlasts the hub's dead letters, unless their retention is raised.
+RETENTION = timedelta(days=40)
 
-ConnectionT = TypeVar("ConnectionT", bound=_Connection)
-
-TABLES = {
-    "hub_inbox": "message_id TEXT PRIMARY KEY, reply TEXT",
-    "hub_outbox": "message_id TEXT PRIMARY KEY, state TEXT NOT NULL DEFAULT 'committed'",
-    "hub_branch": "tx_id TEXT, branch_id TEXT, state TEXT NOT NULL, epoch BIGINT NOT NULL,"
-    " deadline TEXT NOT NULL, metadata TEXT NOT NULL, reason TEXT, PRIMARY KEY (tx_id, branch_id)",
-    "hub_saga_step": "saga_id TEXT, step TEXT, state TEXT NOT NULL, reply TEXT, PRIMARY KEY (saga_id, step)",
-}
+# Tells a receiver which database a handler from `once` uses.
+DATABASE_ATTRIBUTE = "_hub_database"
 
 _INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)"
 _COMMITTED_EARLY = (
@@ -41,24 +40,27 @@ _COMMITTED_EARLY = (
 )
 
 
-def require_sync(function: Callable[..., object]) -> None:
-    if inspect.iscoroutinefunction(function):
-        raise TypeError("a function that gets a database connection must not be async: it runs in a thread")
+def timestamp_before(age: timedelta) -> str:
+    """An SQL literal, because the drivers do not agree on the type of such a parameter."""
+    return f"'{(datetime.now(timezone.utc) - age).isoformat(' ')}'"
 
 
 class Database(ABC, Generic[ConnectionT]):
     """Commits the SDK's records together with the service's own changes."""
 
     _placeholder = "?"
+    _is_async = False
 
     @abstractmethod
     def transaction(self) -> AbstractContextManager[ConnectionT]:
         """Commits when the block ends. An exception rolls it back. A nested block joins the outer one."""
 
+    def outbox(self, hub: "Hub") -> AbstractContextManager[tuple[ConnectionT, Outbox]]:
+        """A transaction with held messages that are delivered if, and only if, it commits."""
+        return self._with_outbox(hub.outbox())
+
     @contextmanager
-    def outbox(self, hub: "Hub") -> Iterator[tuple[ConnectionT, Outbox]]:
-        """A transaction with messages that are delivered if, and only if, it commits."""
-        outbox = hub.outbox()
+    def _with_outbox(self, outbox: Outbox) -> Iterator[tuple[ConnectionT, Outbox]]:
         outbox._warn_without_check_backs()
         outer = enclosing_scope(self)
         with self.transaction() as connection:
@@ -68,21 +70,25 @@ class Database(ABC, Generic[ConnectionT]):
             else:
                 self._hold(connection, outbox)
         if not outer:
-            outbox._confirm()
+            self._after_commit(outbox._confirm)
 
-    def once(self, handler: Callable[[Message, ConnectionT], object]) -> Callable[[Message], Any]:
+    def once(self, handler: Callable[[Message[ContentT], ConnectionT], object]) -> Callable[[Message], Any]:
         """Runs a handler in one transaction with the record of its message. A repeat gets the first reply.
 
         In a saga, the record is that of the step. So a compensation runs only after its action, and an
         action never after its compensation. Use it for both handlers.
         """
-        require_sync(handler)
+        self._check_function(handler)
+        parse = content_parser(handler)
+
+        # Only a message that is to run is validated: a repeat or a needless compensation must succeed.
+        def call(connection: ConnectionT, message: Message) -> object:
+            return self._call(handler, parse(message) if parse else message, connection)
 
         def run(message: Message) -> Any:
             if message.saga:
                 with self.transaction() as connection:
-                    query = partial(self._query, connection)
-                    result = run_step(query, message, message.saga, lambda one: handler(one, connection))
+                    result = run_step(self, connection, message, message.saga, partial(call, connection))
                 # Only now, because a refusal must be committed, too.
                 require_done(result)
                 return result
@@ -99,24 +105,22 @@ class Database(ABC, Generic[ConnectionT]):
                 if reply == "":
                     raise Reject(_COMMITTED_EARLY)
                 if reply is None:
-                    reply = encode_reply(message, handler(message, connection))
+                    reply = encode_reply(message, call(connection, message))
                     self._query(
                         connection, "UPDATE hub_inbox SET reply = ? WHERE message_id = ?", reply, message.id
                     )
             return loads(reply)
 
+        vars(run)[DATABASE_ATTRIBUTE] = self
         return run
 
-    def prune(self, older_than: timedelta = timedelta(days=40)) -> None:
+    def prune(self, older_than: timedelta = RETENTION) -> None:
         """Deletes old records, except prepared branches. The default outlasts the hub's dead letters."""
-        cutoff = (datetime.now(timezone.utc) - older_than).isoformat(" ")
+        is_old = f"updated_at < {timestamp_before(older_than)}"
         with self.transaction() as connection:
-            self._query(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff)
-            self._query(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff)
-            self._query(connection, "DELETE FROM hub_saga_step WHERE updated_at < ?", cutoff)
-            self._query(
-                connection, "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'", cutoff
-            )
+            for table in ("hub_inbox", "hub_outbox", "hub_saga_step"):
+                self._query(connection, f"DELETE FROM {table} WHERE {is_old}")
+            self._query(connection, f"DELETE FROM hub_branch WHERE {is_old} AND state <> 'prepared'")
 
     def _hold(self, connection: ConnectionT, outbox: Outbox) -> None:
         for message_id in outbox.hold():
@@ -139,8 +143,7 @@ class Database(ABC, Generic[ConnectionT]):
 
     def _has_committed(self, message_id: str) -> bool:
         sql = "SELECT 1 FROM hub_outbox WHERE message_id = ? AND state = 'committed'"
-        with self.transaction() as connection:
-            return bool(self._query(connection, sql, message_id))
+        return bool(self._execute(sql, message_id))
 
     def _outbox_state(self, message_id: str) -> str:
         """`committed` or `aborted`. The row for `aborted` keeps a slow transaction from committing later."""
@@ -153,14 +156,59 @@ class Database(ABC, Generic[ConnectionT]):
             )
         return str(state)
 
-    def _create_table(self, connection: ConnectionT, name: str) -> None:
-        updated_at = "updated_at TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP"
-        self._query(connection, f"CREATE TABLE IF NOT EXISTS {name} ({updated_at}, {TABLES[name]})")
+    def _execute(self, sql: str, *parameters: object) -> list[tuple[Any, ...]]:
+        with self.transaction() as connection:
+            return self._query(connection, sql, *parameters)
 
-    def _query(self, connection: ConnectionT, sql: str, *parameters: object) -> list[tuple[Any, ...]]:
+    # The integrations override what follows.
+
+    def _check_function(self, function: Callable[..., object]) -> None:
+        if inspect.iscoroutinefunction(function):
+            raise TypeError(
+                "a function that gets a database connection must not be async: it runs in a thread"
+            )
+
+    def _call(
+        self, function: Callable[[T, ConnectionT], object], argument: T, connection: ConnectionT
+    ) -> object:
+        """Runs a handler, or a step of a participant."""
+        return function(argument, connection)
+
+    def _submit(self, function: Callable[[], T], loop: asyncio.AbstractEventLoop | None) -> Future[T]:
+        """Starts a function that uses this database. `loop` is the application's."""
+        return submit(function)
+
+    def _after_commit(self, hook: Callable[[], None]) -> None:
+        hook()
+
+    @contextmanager
+    def _savepoint(self, connection: ConnectionT, name: str) -> Iterator[None]:
+        self._query(connection, f"SAVEPOINT {name}")
+        try:
+            yield
+            self._query(connection, f"RELEASE SAVEPOINT {name}")
+        except GeneratorExit:
+            # A rollback would also undo what the loop over the generator has done.
+            raise
+        except BaseException:
+            self._query(connection, f"ROLLBACK TO SAVEPOINT {name}")
+            self._query(connection, f"RELEASE SAVEPOINT {name}")
+            raise
+
+    def _query(self, connection: Any, sql: str, *parameters: object) -> list[tuple[Any, ...]]:
         cursor = connection.execute(sql.replace("?", self._placeholder), parameters)
         rows = cursor.fetchall() if cursor.description else []
         return [tuple(map(_as_text, row.values() if isinstance(row, Mapping) else row)) for row in rows]
+
+
+class AsyncDatabase(Generic[ConnectionT]):
+    """The asyncio interface of a `Database` whose statements yield to the event loop."""
+
+    _blocking: Database[ConnectionT]
+
+
+def blocking(database: Database[ConnectionT] | AsyncDatabase[ConnectionT]) -> Database[ConnectionT]:
+    return database._blocking if isinstance(database, AsyncDatabase) else database
 
 
 def _as_text(value: object) -> object:

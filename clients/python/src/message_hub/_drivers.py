@@ -3,31 +3,46 @@
 import os
 import re
 import sqlite3
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from ._commits import databases
-from ._database import TABLES, Database, _Connection
-from ._scope import join_or_begin
+from ._database import ConnectionT, Database
+from ._schema import statements
+from ._scope import NOT_COMMITTED, join_or_begin
+from ._warnings import warn_once
 
 
-class _PostgresConnection(_Connection, Protocol):
+class _PostgresConnection(Protocol):
+    def execute(self, sql: Any, parameters: Any, /) -> Any: ...
+
     def transaction(self) -> AbstractContextManager[object]: ...
 
 
 PostgresConnectionT = TypeVar("PostgresConnectionT", bound=_PostgresConnection)
 
 _ENDED = "the transaction has ended"
-_NOT_COMMITTED = "cannot commit: the transaction has failed or ended inside its block"
+_INSUFFICIENT_PRIVILEGE = "42501"
 # After another statement, END may close the body of a function.
 _FINAL_COMMIT = re.compile(
     r"(^\s*(/\*[^*]*\*/\s*)?(COMMIT|END)|;\s*COMMIT)(\s+(WORK|TRANSACTION))?[\s;]*$", re.IGNORECASE
 )
 
 
-class SQLiteDatabase(Database[sqlite3.Connection]):
+class _DriverDatabase(Database[ConnectionT]):
+    def _check_function(self, function: Callable[..., object]) -> None:
+        super()._check_function(function)
+        if "django.db.models" in sys.modules:
+            warn_once(
+                f"Django's ORM runs outside the transactions of {type(self).__name__}, so a retry repeats its"
+                " writes: use message_hub.django.DjangoDatabase"
+            )
+
+
+class SQLiteDatabase(_DriverDatabase[sqlite3.Connection]):
     """A file of SQLite 3.35 or newer. Each transaction has its own connection."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -35,8 +50,9 @@ class SQLiteDatabase(Database[sqlite3.Connection]):
             raise ValueError("SQLiteDatabase needs a file, because each transaction has its own connection")
         self._path = path
         with self.transaction() as connection:
-            for name in TABLES:
-                self._create_table(connection, name)
+            for table in statements("sqlite").values():
+                for statement in table:
+                    connection.execute(statement)
         databases.add(self)
 
     def transaction(self) -> AbstractContextManager[sqlite3.Connection]:
@@ -48,26 +64,50 @@ class SQLiteDatabase(Database[sqlite3.Connection]):
         with closing(sqlite3.connect(self._path, timeout=30, cached_statements=0)) as connection, connection:
             connection.execute("PRAGMA foreign_keys = ON")
             connection.execute("BEGIN IMMEDIATE")
-            connection.set_authorizer(partial(_authorize, connection))
+            connection.set_authorizer(_Authorizer(connection))
             try:
                 yield connection
             finally:
                 connection.set_authorizer(lambda *_: sqlite3.SQLITE_OK)
 
             if not connection.in_transaction:
-                raise RuntimeError(_NOT_COMMITTED)
+                raise RuntimeError(NOT_COMMITTED)
 
 
-def _authorize(connection: sqlite3.Connection, action: int, operation: str | None, *_: object) -> int:
-    """Refuses everything after a rollback, and skips the commits of `executescript` and `with connection`."""
-    if not connection.in_transaction:
-        return sqlite3.SQLITE_DENY
-    if action == sqlite3.SQLITE_TRANSACTION and operation != "ROLLBACK":
-        return sqlite3.SQLITE_IGNORE
-    return sqlite3.SQLITE_OK
+class _Authorizer:
+    """Refuses everything after a rollback, and skips the commits of `executescript` and `with connection`.
+
+    It also skips a rollback with nothing to undo, such as that of an ORM which takes or returns a connection.
+    """
+
+    _READS = (
+        sqlite3.SQLITE_SELECT,
+        sqlite3.SQLITE_READ,
+        sqlite3.SQLITE_FUNCTION,
+        sqlite3.SQLITE_RECURSIVE,
+        sqlite3.SQLITE_PRAGMA,
+        sqlite3.SQLITE_SAVEPOINT,
+    )
+    # The SDK writes these before it calls the application.
+    _RECORDS = ("hub_inbox", "hub_saga_step", "hub_branch")
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        self._has_written = False
+
+    def __call__(self, action: int, subject: str | None, *_: object) -> int:
+        if not self._connection.in_transaction:
+            return sqlite3.SQLITE_DENY
+        if action != sqlite3.SQLITE_TRANSACTION:
+            self._has_written |= action not in self._READS and subject not in self._RECORDS
+            return sqlite3.SQLITE_OK
+
+        if subject == "COMMIT":
+            self._has_written = False
+        return sqlite3.SQLITE_OK if subject == "ROLLBACK" and self._has_written else sqlite3.SQLITE_IGNORE
 
 
-class PostgresDatabase(Database[PostgresConnectionT]):
+class PostgresDatabase(_DriverDatabase[PostgresConnectionT]):
     """PostgreSQL through psycopg 3. `connect` is `pool.connection`, or `lambda: psycopg.connect(url)`."""
 
     _placeholder = "%s"
@@ -77,13 +117,23 @@ class PostgresDatabase(Database[PostgresConnectionT]):
         with self.transaction() as connection:
             # Replicas start at the same time, and their role may lack the right to create tables.
             self._query(connection, "SELECT pg_advisory_xact_lock(hashtext('message_hub_tables'))")
-            for name in TABLES:
+            for name in statements("postgresql"):
                 if self._query(connection, "SELECT 1 WHERE to_regclass(?) IS NULL", name):
                     self._create_table(connection, name)
         databases.add(self)
 
     def transaction(self) -> AbstractContextManager[PostgresConnectionT]:
         return join_or_begin(self, self._begin)
+
+    def _create_table(self, connection: PostgresConnectionT, name: str) -> None:
+        try:
+            with self._savepoint(connection, "hub_create"):
+                for statement in statements("postgresql")[name]:
+                    self._query(connection, statement)
+        except Exception as error:
+            # Only `outgoing` needs this table, so a service can do without it.
+            if name != "hub_outgoing" or getattr(error, "sqlstate", None) != _INSUFFICIENT_PRIVILEGE:
+                raise
 
     @contextmanager
     def _begin(self) -> Iterator["_Guard"]:
@@ -96,7 +146,7 @@ class PostgresDatabase(Database[PostgresConnectionT]):
 
             # PostgreSQL responds to the COMMIT of a failed transaction with a rollback, and no error.
             if _status(connection) != "INTRANS":
-                raise RuntimeError(_NOT_COMMITTED)
+                raise RuntimeError(NOT_COMMITTED)
 
 
 def _status(connection: Any) -> str:

@@ -19,6 +19,7 @@ from ._errors import (
     describe,
 )
 from ._json import dumps, loads
+from ._tracing import inherited
 
 logger = logging.getLogger("message_hub")
 
@@ -28,6 +29,7 @@ _MAX_BACKOFF = 2
 # With less time, an attempt would only turn a certain failure into an unknown outcome.
 _MIN_ATTEMPT_TIME = 0.25
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+_SENDING_PATHS = ("/messages", "/transactions", "/sagas")
 _UNREACHABLE = "Check that the hub runs, and that MESSAGE_HUB_URL names its nodes."
 _UNTRUSTED = "If the nodes use your own certificate authority, name it in MESSAGE_HUB_CA_FILE."
 
@@ -39,6 +41,8 @@ class Failover:
         self._config = config
         self._call = call
         self._body = None if call.body is None else dumps(call.body).encode()
+        may_send = call.method == "POST" and call.path.startswith(_SENDING_PATHS)
+        self._inherited = inherited().headers() if may_send else {}
         timeout = call.timeout or config.timeout + call.wait
         self._deadline = time.monotonic() + timeout
         # A node that hangs must leave time for the others.
@@ -65,7 +69,7 @@ class Failover:
         return httpx.Request(
             self._call.method,
             url,
-            headers=headers,
+            headers=headers | self._inherited,
             content=self._body,
             extensions={"timeout": timeout.as_dict()},
         )

@@ -15,6 +15,8 @@ from ._inbox import Inbox
 from ._message import Message, Reject, Retry
 from ._outcome import encode_reply
 from ._runtime import PerProcess, background_loop, in_thread, submit
+from ._tracing import consumer_span
+from ._validation import validating
 
 logger = logging.getLogger("message_hub")
 
@@ -35,6 +37,8 @@ class Handlers:
         self._by_pattern: dict[str, Handler] = {}
         self._running: PerProcess[dict[str, Attempt]] = PerProcess(dict)
         self._lock = PerProcess(threading.Lock)
+        # The test helpers watch the results.
+        self.observers: list[Callable[[Result], None]] = []
 
     def __len__(self) -> int:
         return len(self._by_pattern)
@@ -42,20 +46,35 @@ class Handlers:
     def add(self, pattern: str, handler: Handler) -> None:
         if pattern in self._by_pattern:
             raise ValueError(f"{pattern!r} has a handler already")
-        self._by_pattern[pattern] = handler
+        self._by_pattern[pattern] = validating(handler)
 
     def run(self, message: Message) -> Result:
         """Runs the handler in this thread, or an async one in the background loop."""
         attempt = Attempt(message.id, message.attempt, self._timeout)
-        return self._run(self._find(message.type), message, attempt, None)
+        with consumer_span(message) as record:
+            return record(self._run(self._find(message.type), message, attempt, None))
 
     def start(self, message: Message, loop: asyncio.AbstractEventLoop) -> tuple[Attempt, Future[Result]]:
         """Starts an async handler in `loop`, and any other in a thread. It can outlast its attempt."""
         attempt = Attempt(message.id, message.attempt, self._timeout)
         handler = self._find(message.type)
+
+        def run() -> Result:
+            with consumer_span(message) as record:
+                return self._observe(record(self._run(handler, message, attempt, loop)))
+
+        async def run_async() -> Result:
+            with consumer_span(message) as record:
+                return self._observe(record(await self._run_async(handler, message, attempt)))
+
         if inspect.iscoroutinefunction(handler):
-            return attempt, asyncio.run_coroutine_threadsafe(self._run_async(handler, message, attempt), loop)
-        return attempt, submit(lambda: self._run(handler, message, attempt, loop))
+            return attempt, asyncio.run_coroutine_threadsafe(run_async(), loop)
+        return attempt, submit(run)
+
+    def _observe(self, result: Result) -> Result:
+        for observer in self.observers:
+            observer(result)
+        return result
 
     def _run(
         self, handler: Handler, message: Message, attempt: Attempt, loop: asyncio.AbstractEventLoop | None

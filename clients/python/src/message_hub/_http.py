@@ -13,7 +13,7 @@ AsgiApp = Callable[[Event, Receive, Send], Awaitable[None]]
 WsgiApp = Callable[[dict[str, Any], Callable[..., object]], Iterable[bytes]]
 
 # The hub sends at most 3 MiB of content.
-_MAX_BODY_BYTES = 4 << 20
+MAX_BODY_BYTES = 4 << 20
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class Response:
         return headers
 
 
-_TOO_LARGE = Response.error(413, "the body is over 4 MiB")
+TOO_LARGE = Response.error(413, "the body is over 4 MiB")
 
 
 def asgi_app(handle: Callable[[dict[str, str], bytes], Awaitable[Response]]) -> AsgiApp:
@@ -45,7 +45,7 @@ def asgi_app(handle: Callable[[dict[str, str], bytes], Awaitable[Response]]) -> 
         if scope["type"] != "http":
             return
         body = bytearray()
-        while len(body) <= _MAX_BODY_BYTES:
+        while len(body) <= MAX_BODY_BYTES:
             event = await receive()
             if event["type"] == "http.disconnect":
                 return
@@ -55,7 +55,7 @@ def asgi_app(handle: Callable[[dict[str, str], bytes], Awaitable[Response]]) -> 
         headers = {
             name.decode("latin-1").lower(): value.decode("latin-1") for name, value in scope["headers"]
         }
-        response = _TOO_LARGE if len(body) > _MAX_BODY_BYTES else await handle(headers, bytes(body))
+        response = TOO_LARGE if len(body) > MAX_BODY_BYTES else await handle(headers, bytes(body))
         encoded = [(name.encode(), value.encode()) for name, value in response.headers()]
         await send({"type": "http.response.start", "status": response.status, "headers": encoded})
         await send({"type": "http.response.body", "body": response.body})
@@ -71,12 +71,12 @@ def wsgi_app(handle: Callable[[dict[str, str], bytes], Response]) -> WsgiApp:
             if name.startswith("HTTP_")
         }
         # A proxy may pass the body on in chunks, without its length.
-        unknown_length = _MAX_BODY_BYTES + 1 if environ.get("wsgi.input_terminated") else 0
+        unknown_length = MAX_BODY_BYTES + 1 if environ.get("wsgi.input_terminated") else 0
         length = environ.get("CONTENT_LENGTH", "")
         body = environ["wsgi.input"].read(
-            min(int(length), _MAX_BODY_BYTES + 1) if length.isdecimal() else unknown_length
+            min(int(length), MAX_BODY_BYTES + 1) if length.isdecimal() else unknown_length
         )
-        response = _TOO_LARGE if len(body) > _MAX_BODY_BYTES else handle(headers, body)
+        response = TOO_LARGE if len(body) > MAX_BODY_BYTES else handle(headers, body)
         start_response(f"{response.status} {HTTPStatus(response.status).phrase}", response.headers())
         return [response.body]
 

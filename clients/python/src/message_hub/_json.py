@@ -3,8 +3,10 @@
 import inspect
 import json
 from concurrent.futures import Future
+from dataclasses import fields, is_dataclass
 from datetime import date
 from decimal import Decimal
+from enum import Enum
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 from uuid import UUID
@@ -43,10 +45,17 @@ def dumps(value: object) -> str:
     return text.encode(errors="backslashreplace").decode()
 
 
-def _encode(value: object) -> str:
+def _encode(value: object) -> object:
     if isinstance(value, UUID | Decimal | ZoneInfo):
         return str(value)
     if isinstance(value, date):
         return value.isoformat()
+    if isinstance(value, Enum):
+        return value.value
+    if serializer := getattr(type(value), "__pydantic_serializer__", None):
+        return serializer.to_python(value, mode="json", by_alias=True)
+    if is_dataclass(value) and not isinstance(value, type):
+        return {field.name: getattr(value, field.name) for field in fields(value)}
+
     refuse_unfinished(value)
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")

@@ -19,7 +19,7 @@ _RETRY_SECONDS = 1
 _FIRST_WARNING_SECONDS = 300
 
 
-@dataclass
+@dataclass(eq=False)
 class Lease:
     message_id: str
     # Rises if the consumer receives the message again while its handler runs.
@@ -30,7 +30,7 @@ class Leases:
     def __init__(self, transport: AsyncTransport, seconds: int) -> None:
         self._transport = transport
         self._seconds = seconds
-        self._pending_acks: list[Lease] = []
+        self._pending_acks: set[Lease] = set()
         self._ack_lock = asyncio.Lock()
 
     async def keep(self, lease: Lease, attempt: Attempt) -> None:
@@ -106,7 +106,7 @@ class Leases:
 
     async def _ack_in_batch(self, lease: Lease) -> None:
         """Sends at once, or with all that finish while the previous batch is in flight."""
-        self._pending_acks.append(lease)
+        self._pending_acks.add(lease)
         async with self._ack_lock:
             if lease not in self._pending_acks:
                 return
@@ -117,7 +117,7 @@ class Leases:
             except Exception:
                 self._pending_acks.remove(lease)
                 raise
-            del self._pending_acks[: len(batch)]
+            self._pending_acks.difference_update(batch)
 
         for acked, result in zip(ids, response["results"], strict=True):
             if "code" in result:

@@ -4,9 +4,13 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Literal
+from typing import Any, Generic, Literal
+
+from typing_extensions import TypeVar
 
 from ._attempt import AbortedError, attempts
+
+ContentT = TypeVar("ContentT", default=Any)
 
 
 @dataclass(frozen=True)
@@ -28,12 +32,15 @@ class ScheduleRun:
 
 
 @dataclass(frozen=True)
-class Message:
-    """A delivered message. Each attempt has the same `id`."""
+class Message(Generic[ContentT]):
+    """A delivered message. Each attempt has the same `id`.
+
+    A handler that takes a `Message[Model]` gets a content that Pydantic has validated.
+    """
 
     id: str
     type: str
-    content: Any
+    content: ContentT
     sender: str
     metadata: dict[str, Any]
     created_at: datetime
@@ -44,6 +51,8 @@ class Message:
     traceparent: str | None = None
     saga: SagaContext | None = None
     schedule: ScheduleRun | None = None
+    tracestate: str | None = None
+    target: str | None = None
 
     def raise_if_aborted(self) -> None:
         """Stops a long handler that has timed out, was cut off by a shutdown, or has lost its lease."""
@@ -92,6 +101,8 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
         topic=envelope.get("topic"),
         publication_id=envelope.get("publication_id"),
         traceparent=envelope.get("traceparent"),
+        tracestate=envelope.get("tracestate"),
+        target=envelope.get("target_service"),
         saga=SagaContext(saga["id"], saga["step"], saga["phase"], saga["replies"]) if saga else None,
         schedule=ScheduleRun(schedule["name"], _parse_time(schedule["scheduled_at"])) if schedule else None,
     )

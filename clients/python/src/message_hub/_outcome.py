@@ -2,6 +2,7 @@
 
 import logging
 import math
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
@@ -58,6 +59,20 @@ def require_done(result: object) -> None:
     if isinstance(result, BaseException):
         raise result
     refuse_unfinished(result)
+
+    # `gather(return_exceptions=True)` returns such a list. A rejection is final, so other errors go first.
+    if errors := sorted(_errors_in(result, depth=2), key=lambda error: isinstance(error, Reject)):
+        if isinstance(errors[0], Exception):
+            raise errors[0]
+        raise RuntimeError("a part of the work was interrupted") from errors[0]
+
+
+def _errors_in(value: object, depth: int) -> Iterator[BaseException]:
+    if isinstance(value, BaseException):
+        yield value
+    elif depth and isinstance(value, list | tuple | dict):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _errors_in(item, depth - 1)
 
 
 def encode_reply(message: Message, result: object, max_bytes: float = _MAX_REPLY_BYTES) -> str:

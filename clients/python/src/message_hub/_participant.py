@@ -5,10 +5,11 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime, timezone
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic
 
 from ._calls import path
-from ._database import ConnectionT, Database, require_sync
+from ._database import AsyncDatabase, ConnectionT, Database, blocking
 from ._errors import HubError
 from ._http import Response
 from ._json import dumps
@@ -51,41 +52,46 @@ class Participant(Generic[ConnectionT]):
 
     def __init__(
         self,
-        database: Database[ConnectionT],
+        database: Database[ConnectionT] | AsyncDatabase[ConnectionT],
         *,
         prepare: Callable[[Branch, ConnectionT], object],
         commit: Callable[[Branch, ConnectionT], object],
         abort: Callable[[Branch, ConnectionT], object],
     ) -> None:
-        self._database = database
+        self._database = blocking(database)
         self._steps = {"prepare": prepare, "commit": commit, "abort": abort}
         for step in self._steps.values():
-            require_sync(step)
+            self._database._check_function(step)
 
     def recover(self, hub: "Hub") -> list[Branch]:
         """Asks the hub about prepared branches past their deadline, and follows its decisions.
 
         Returns the branches that the hub does not know. A person has to settle those.
         """
-        with self._database.transaction() as connection:
-            overdue = self._database._query(
-                connection,
-                "SELECT tx_id, branch_id, metadata, epoch, deadline FROM hub_branch"
-                " WHERE state = 'prepared' AND deadline < ?",
-                datetime.now(timezone.utc).isoformat(),
-            )
+        if self._database._is_async:
+            raise TypeError("with an async database, Receiver(participant=..., hub=...) recovers by itself")
+        return self._recover(partial(hub.call, "GET"), lambda function: function())
+
+    def _recover(self, get: Callable[[str], Any], run: Callable[[Callable[[], Any]], Any]) -> list[Branch]:
+        """`get` reads a path of the hub, and `run` calls a function that uses the database."""
+        sql = (
+            "SELECT tx_id, branch_id, metadata, epoch, deadline FROM hub_branch"
+            " WHERE state = 'prepared' AND deadline < ?"
+        )
+        overdue = run(partial(self._database._execute, sql, datetime.now(timezone.utc).isoformat()))
+
         unknown = []
         for transaction_id, branch_id, metadata, epoch, deadline in overdue:
             branch = Branch(transaction_id, branch_id, *json.loads(metadata))
             try:
-                outcome = hub.call("GET", path("transactions", transaction_id, "outcome"))["outcome"]
+                outcome = get(path("transactions", transaction_id, "outcome"))["outcome"]
             except HubError as error:
                 if error.status not in (404, 410):
                     raise
                 unknown.append(branch)
                 continue
             if phase := {"committed": "commit", "aborted": "abort"}.get(outcome):
-                self._answer(BranchCall(phase, branch, epoch, deadline))
+                run(partial(self._answer, BranchCall(phase, branch, epoch, deadline)))
         return unknown
 
     def _answer(self, call: BranchCall) -> Response:
@@ -136,7 +142,7 @@ class Participant(Generic[ConnectionT]):
                 query(connection, f"DELETE FROM hub_branch {_ROW}", *key)
                 return _UNKNOWN
             case "prepared", "commit" | "abort":
-                require_done(self._steps[call.phase](branch, connection))
+                require_done(self._database._call(self._steps[call.phase], branch, connection))
                 state = "committed" if call.phase == "commit" else "aborted"
         query(
             connection,
@@ -152,11 +158,10 @@ class Participant(Generic[ConnectionT]):
         return Response.error(409, reason or f"the branch is {state}")
 
     def _vote(self, branch: Branch, connection: ConnectionT) -> tuple[str, str | None]:
-        self._database._query(connection, "SAVEPOINT hub_prepare")
         try:
-            result = self._steps["prepare"](branch, connection)
-            require_done(Reject("prepare returned False") if result is False else result)
+            with self._database._savepoint(connection, "hub_prepare"):
+                result = self._database._call(self._steps["prepare"], branch, connection)
+                require_done(Reject("prepare returned False") if result is False else result)
         except Reject as rejection:
-            self._database._query(connection, "ROLLBACK TO SAVEPOINT hub_prepare")
             return "aborted", str(rejection)
         return "prepared", None

@@ -2,20 +2,30 @@
 
 import asyncio
 import logging
+import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from standardwebhooks import WebhookVerificationError
 
-from ._database import Database
+from ._adapter import DatabaseAdapter
+from ._config import Config
+from ._database import DATABASE_ATTRIBUTE, AsyncDatabase, Database, blocking
 from ._handlers import Handler, Handlers, Result
 from ._http import AsgiApp, Response, WsgiApp, asgi_app, wsgi_app
 from ._inbox import Inbox, MemoryInbox
+from ._maintenance import Maintenance
 from ._message import Message
 from ._outcome import DROPPED_REPLY, NO_REPLY, classify
 from ._participant import BranchCall, Participant
+from ._runtime import PerProcess
+from ._warnings import warn_once
 from ._webhooks import CheckBack, Verifier
+
+if TYPE_CHECKING:
+    from ._async_client import AsyncHub
+    from ._client import Hub
 
 logger = logging.getLogger("message_hub")
 
@@ -28,6 +38,7 @@ class Receiver:
     `secret` verifies the hub's calls; give several during a rotation. `inbox` drops repeats.
     `database` answers check-backs about an outbox, and `participant` the calls of transactions.
     After `handler_timeout` seconds, a handler has failed, and its message is retried.
+    With `hub` and the database of an ORM, it prunes old records and recovers branches by itself.
     """
 
     def __init__(
@@ -35,14 +46,22 @@ class Receiver:
         *,
         secret: str | Sequence[str] | None = None,
         inbox: Inbox | None = None,
-        database: Database[Any] | None = None,
+        database: Database[Any] | AsyncDatabase[Any] | None = None,
         participant: Participant[Any] | None = None,
         handler_timeout: float | None = None,
+        hub: "Hub | AsyncHub | None" = None,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else secret or []
         self._handlers = Handlers(MemoryInbox() if inbox is None else inbox, handler_timeout)
-        self._database = database
+        self._database = None if database is None else blocking(database)
         self._participant = participant
+        self._hub = hub
+        self._push_maintenance: Maintenance | None = None
+        self._lock = PerProcess(threading.Lock)
+
+        self._maintained: set[Database[Any]] = set()
+        self._add_maintained(self._database)
+        self._add_maintained(participant and participant._database)
 
     def on(self, message_type: str) -> Callable[[HandlerT], HandlerT]:
         """Registers the handler of a type, in which `*` stands for any characters."""
@@ -51,6 +70,7 @@ class Receiver:
 
         def register(handler: HandlerT) -> HandlerT:
             self._handlers.add(message_type, handler)
+            self._add_maintained(getattr(handler, DATABASE_ATTRIBUTE, None))
             return handler
 
         return register
@@ -63,33 +83,66 @@ class Receiver:
         """A WSGI application that answers at any path."""
         return wsgi_app(partial(self._handle, Verifier(self._secrets)))
 
+    def _require_hub(self) -> "Hub | AsyncHub":
+        if self._hub is None:
+            raise ValueError("name the service that consumes: Receiver(hub=Hub(service=...))")
+        return self._hub
+
+    def _add_maintained(self, database: object) -> None:
+        if isinstance(database, DatabaseAdapter):
+            self._maintained.add(database)
+
+    def _maintain(self, config: Config, service: str, loop: asyncio.AbstractEventLoop | None) -> Maintenance:
+        return Maintenance(config, service, self._maintained, self._participant, loop)
+
+    def _maintain_for_push(self, loop: asyncio.AbstractEventLoop | None) -> Maintenance | None:
+        """Not at import, because a server may fork its workers after that."""
+        if not self._maintained:
+            return None
+        if self._hub is None:
+            warn_once("without Receiver(hub=...), no record is pruned and no branch is recovered")
+            return None
+
+        with self._lock.get():
+            if not (self._push_maintenance and self._push_maintenance.is_running):
+                self._push_maintenance = self._maintain(self._hub._config, self._hub.service, loop)
+            return self._push_maintenance
+
     def _handle(self, verifier: Verifier, headers: dict[str, str], body: bytes) -> Response:
         try:
             call = verifier.read(headers, body)
+            self._maintain_for_push(None)
             if isinstance(call, Message):
                 return _respond(call.id, self._handlers.run(call))
-            return self._answer(call)
+
+            database, answer = self._route(call)
+            return database._submit(answer, None).result() if database._is_async else answer()
         except Exception as error:
             return _failed(error, headers)
 
     async def _handle_async(self, verifier: Verifier, headers: dict[str, str], body: bytes) -> Response:
         try:
             call = verifier.read(headers, body)
+            loop = asyncio.get_running_loop()
+            self._maintain_for_push(loop)
             if isinstance(call, Message):
-                attempt, ended = self._handlers.start(call, asyncio.get_running_loop())
+                attempt, ended = self._handlers.start(call, loop)
                 return _respond(call.id, await attempt.wait_for(asyncio.wrap_future(ended)))
-            return await asyncio.to_thread(self._answer, call)
+
+            database, answer = self._route(call)
+            return await asyncio.wrap_future(database._submit(answer, loop))
         except Exception as error:
             return _failed(error, headers)
 
-    def _answer(self, call: BranchCall | CheckBack) -> Response:
+    def _route(self, call: BranchCall | CheckBack) -> tuple[Database[Any], Callable[[], Response]]:
+        """The function that answers a call, and the database that it uses."""
         if isinstance(call, CheckBack):
-            if self._database is None:
+            if (database := self._database) is None:
                 raise RuntimeError("a check-back needs Receiver(database=...)")
-            return Response.state(self._database._outbox_state(call.message_id))
+            return database, lambda: Response.state(database._outbox_state(call.message_id))
         if self._participant is None:
             raise RuntimeError("a transaction needs Receiver(participant=...)")
-        return self._participant._answer(call)
+        return self._participant._database, partial(self._participant._answer, call)
 
 
 def _respond(call_id: str, result: Result) -> Response:

@@ -3,19 +3,26 @@
 import math
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from ._json import loads
 from ._message import Message, Reject, SagaContext
 from ._outcome import encode_reply, require_done
 
-Query = Callable[..., list[tuple[Any, ...]]]
+if TYPE_CHECKING:
+    from ._database import Database
 
 
 def run_step(
-    query: Query, message: Message, saga: SagaContext, handler: Callable[[Message], object]
+    database: "Database[Any]",
+    connection: object,
+    message: Message,
+    saga: SagaContext,
+    handler: Callable[[Message], object],
 ) -> object:
     """Runs the handler, if the step's state asks for it. Returns the reply, or the `Reject` of an action."""
+    query = partial(database._query, connection)
     key = (saga.id, saga.step)
     # Locks the row, even a new one. The state `new` is never committed.
     [(state, reply)] = query(
@@ -25,7 +32,12 @@ def run_step(
     )
     match state, saga.phase:
         case "new", "action":
-            state, reply = _act(query, message, handler)
+            try:
+                with database._savepoint(connection, "hub_action"):
+                    # The compensation gets even a reply that is too long for the hub.
+                    state, reply = "done", encode_reply(message, handler(message), max_bytes=math.inf)
+            except Reject as rejection:
+                state, reply = "refused", str(rejection)
         case "new", "compensation" if saga.step in saga.replies:
             raise Reject("the action is done, but has no record here: does its handler use `once`?")
         case "new", "compensation":
@@ -42,14 +54,3 @@ def run_step(
     if state == "done":
         return loads(reply)
     return Reject(reply if state == "refused" else "the step is compensated already")
-
-
-def _act(query: Query, message: Message, handler: Callable[[Message], object]) -> tuple[str, str]:
-    """`done` and the reply, or `refused` and the reason."""
-    query("SAVEPOINT hub_action")
-    try:
-        # The compensation gets even a reply that is too long for the hub.
-        return "done", encode_reply(message, handler(message), max_bytes=math.inf)
-    except Reject as rejection:
-        query("ROLLBACK TO SAVEPOINT hub_action")
-        return "refused", str(rejection)

@@ -8,9 +8,14 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._attempt import current_attempt
+
+if TYPE_CHECKING:
+    from ._database import Database
+
+NOT_COMMITTED = "cannot commit: the transaction has failed or ended inside its block"
 
 
 def _owner() -> tuple[object, ...]:
@@ -22,7 +27,7 @@ def _owner() -> tuple[object, ...]:
 
 @dataclass
 class Scope:
-    database: object
+    database: "Database[Any]"
     connection: Any
     # Tasks, threads and forks inherit the context, but their savepoints would interleave with the owner's.
     owner: tuple[object, ...] = field(default_factory=_owner)
@@ -45,7 +50,9 @@ def enclosing_scope(database: object) -> Scope | None:
 
 
 @contextmanager
-def join_or_begin(database: object, begin: Callable[[], AbstractContextManager[Any]]) -> Iterator[Any]:
+def join_or_begin(
+    database: "Database[Any]", begin: Callable[[], AbstractContextManager[Any]]
+) -> Iterator[Any]:
     """A savepoint in the enclosing transaction of this database, or else a transaction from `begin`."""
     if outer := enclosing_scope(database):
         with _savepoint(outer):
@@ -76,7 +83,7 @@ def join_or_begin(database: object, begin: Callable[[], AbstractContextManager[A
             scope.is_open = False
 
     for hook in after_commit:
-        hook()
+        database._after_commit(hook)
     if closed:
         raise closed
 
@@ -89,17 +96,10 @@ def _require_running_attempt() -> None:
 @contextmanager
 def _savepoint(scope: Scope) -> Iterator[None]:
     scope.savepoints += 1
-    savepoint = f"SAVEPOINT hub_nested_{scope.savepoints}"
-    scope.connection.execute(savepoint)
     try:
-        yield
-        scope.connection.execute(f"RELEASE {savepoint}")
-    except GeneratorExit:
-        # A rollback would also undo what the loop over the generator has done.
-        raise
-    except BaseException as error:
-        scope.connection.execute(f"ROLLBACK TO {savepoint}")
-        scope.connection.execute(f"RELEASE {savepoint}")
+        with scope.database._savepoint(scope.connection, f"hub_nested_{scope.savepoints}"):
+            yield
+    except Exception as error:
         if not _is_deliberate_rollback(error):
             raise
 

@@ -13,6 +13,7 @@ from ._config import Config, TokenError
 from ._failover import Failover
 from ._proxies import proxy_for
 from ._runtime import PerProcess
+from ._tracing import producer_span
 
 ClientT = TypeVar("ClientT", httpx.Client, httpx.AsyncClient)
 
@@ -35,6 +36,10 @@ class Transport:
         self._clients = PerProcess(_client_factory(httpx.Client, config))
 
     def run(self, call: Call) -> Any:
+        with producer_span(call.destination) as record:
+            return record(self._run(call))
+
+    def _run(self, call: Call) -> Any:
         failover = Failover(self._config, call)
         clients = self._clients.get()
         while True:
@@ -58,6 +63,10 @@ class AsyncTransport:
         self._by_loop: PerProcess[dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]]] = PerProcess(dict)
 
     async def run(self, call: Call) -> Any:
+        with producer_span(call.destination) as record:
+            return record(await self._run(call))
+
+    async def _run(self, call: Call) -> Any:
         failover = Failover(self._config, call)
         clients = self._clients()
         while True:

@@ -49,7 +49,7 @@ class Verifier:
         # Content cannot pass for an envelope: its sender did not know the id.
         if not isinstance(envelope, dict) or envelope.get("id") != signed_id:
             raise WebhookVerificationError("Missing Hub-Signature")
-        return from_envelope({"traceparent": headers.get("traceparent"), **envelope})
+        return from_envelope({name: headers.get(name) for name in ("traceparent", "tracestate")} | envelope)
 
     def _verify(self, headers: dict[str, str], payload: bytes) -> None:
         for webhook in self._webhooks:
@@ -76,6 +76,7 @@ def _cloud_event(headers: dict[str, str], content: object) -> dict[str, Any]:
         "message_type": event["type"],
         "content": content,
         "sender_service": event["source"],
+        "target_service": event.get("target"),
         "metadata": loads(event.get("metadata", "{}")),
         "created_at": event["time"],
         "attempt": int(event["attempt"]),

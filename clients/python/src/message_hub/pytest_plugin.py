@@ -1,10 +1,16 @@
-"""The pytest fixture `hub_server`."""
+"""The pytest fixtures `hub_server` and `async_hub_server`."""
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from .testing import HubServer
+from .testing import AsyncHubServer, HubServer
+
+try:
+    from pytest_asyncio import fixture as async_fixture
+except ImportError:
+    # The plugin of AnyIO runs plain fixtures.
+    from pytest import fixture as async_fixture  # type: ignore[no-redef]
 
 
 @pytest.fixture
@@ -13,4 +19,11 @@ def hub_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[HubServer]:
     with HubServer() as server:
         for name, value in server.env.items():
             monkeypatch.setenv(name, value)
+        yield server
+
+
+@async_fixture
+async def async_hub_server(hub_server: HubServer) -> AsyncIterator[AsyncHubServer]:
+    """`hub_server` for an async test. Handlers run in the test's event loop."""
+    async with AsyncHubServer(hub_server) as server:
         yield server

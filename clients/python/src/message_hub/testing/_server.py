@@ -14,14 +14,13 @@ from pathlib import Path
 
 from typing_extensions import Self
 
-from ._calls import SAGA_ACTIVE
-from ._client import Hub
-from ._receiver import Receiver
-
-__all__ = ["HubServer"]
+from .._calls import SAGA_ACTIVE
+from .._client import Hub
+from .._receiver import Receiver
+from ._failures import POLL_INTERVAL, Failures, WatchingTransport
+from ._relay import Relay
 
 _START_TIMEOUT = 60
-_POLL_INTERVAL = 0.02
 
 
 class HubServer:
@@ -32,6 +31,8 @@ class HubServer:
 
     def __init__(self, nodes: int = 1) -> None:
         self._program = _find_program()
+        self._relays: list[Relay] = []
+        self._failures = Failures()
         with ExitStack() as cleanup:
             self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="message-hub-")))
             log = self.folder / "dev.log"
@@ -52,10 +53,19 @@ class HubServer:
 
     def client(self, service: str) -> Hub:
         """A client that is closed with the hub."""
-        return self._cleanup.enter_context(Hub(service, url=self.url, token=self.token))
+        client = Hub(service, url=self.url, token=self.token)
+        client._transport = WatchingTransport(client._config, self._failures)
+        return self._cleanup.enter_context(client)
 
-    def consume(self, service: str, receiver: Receiver) -> None:
-        """Consumes the messages of a pull service in the background, until the hub is closed."""
+    def consume(self, service: str, receiver: Receiver, *, raise_errors: bool = False) -> None:
+        """Consumes the messages of a pull service in the background, until the hub is closed.
+
+        With `raise_errors`, a handler's exception other than `Retry` and `Reject` is raised in the test:
+        by `wait_until_idle`, by a client that waits, or else by `close`.
+        """
+        if raise_errors:
+            self._watch(receiver)
+
         stop = threading.Event()
         client = self.client(service)
         consumer = self._cleanup.enter_context(ThreadPoolExecutor(1)).submit(
@@ -63,6 +73,13 @@ class HubServer:
         )
         self._cleanup.callback(consumer.result)
         self._cleanup.callback(stop.set)
+
+    def relay(self, database_url: str | os.PathLike[str], *, sender: str = "test") -> None:
+        """Sends the rows of a database's `hub_outgoing` as `sender`, until the hub is closed."""
+        log = self.folder / f"relay-{len(self._relays)}.log"
+        relay = Relay(self._program, os.fspath(database_url), sender, self.env, log)
+        self._relays.append(relay)
+        self._cleanup.callback(relay.close)
 
     def run(self, *arguments: str | os.PathLike[str]) -> str:
         """Runs a command against this hub, such as `run("apply", "-f", "hub.yaml")`. Returns its output."""
@@ -74,10 +91,11 @@ class HubServer:
         return done.stdout
 
     def wait_until_idle(self, timeout: float = 30) -> None:
-        """Waits until no saga runs, and no service or topic has an open message, except held ones."""
+        """Waits until no saga runs, and no relay, service or topic has an open message, except held ones."""
         deadline = time.monotonic() + timeout
         previous = None
         while True:
+            unsent = [reason for relay in self._relays if (reason := relay.unsent())]
             sagas = [
                 saga["id"]
                 for status in SAGA_ACTIVE
@@ -85,13 +103,19 @@ class HubServer:
             ]
             backlogs = self._backlogs()
             open_messages = {name: depth for name, (depth, _) in backlogs.items() if depth}
+            self._failures.raise_first()
+
             # A handler may send to a service that was read already, so only two equal readings count.
-            if not open_messages and not sagas and backlogs == previous:
+            if not open_messages and not sagas and not unsent and backlogs == previous:
                 return
             if time.monotonic() > deadline:
-                raise TimeoutError(f"messages or sagas are still open: {open_messages or sagas}")
+                raise TimeoutError(f"messages or sagas are still open: {open_messages or sagas or unsent}")
             previous = backlogs
-            time.sleep(_POLL_INTERVAL)
+            time.sleep(POLL_INTERVAL)
+
+    def _watch(self, receiver: Receiver) -> None:
+        receiver._handlers.observers.append(self._failures.observe)
+        self._cleanup.callback(receiver._handlers.observers.remove, self._failures.observe)
 
     def _backlogs(self) -> dict[str, tuple[int, int]]:
         services = self._operator.call("GET", "/services?limit=1000")["items"]
@@ -103,6 +127,7 @@ class HubServer:
     def close(self) -> None:
         """Stops the hub, and deletes its data."""
         self._cleanup.close()
+        self._failures.raise_first()
 
     def __enter__(self) -> Self:
         return self
@@ -128,4 +153,4 @@ def _wait_for_start(process: subprocess.Popen[bytes], log: Path) -> tuple[str, s
             return found[1], found[2]
         if has_failed:
             raise RuntimeError(f"the hub did not start:\n{output}")
-        time.sleep(_POLL_INTERVAL)
+        time.sleep(POLL_INTERVAL)

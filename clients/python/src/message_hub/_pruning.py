@@ -1,0 +1,103 @@
+"""Deletes the old records for which the hub can have no further call."""
+
+from collections.abc import Callable
+from datetime import datetime, timedelta, timezone
+from typing import Any
+from urllib.parse import urlencode
+
+from ._calls import path
+from ._database import RETENTION, timestamp_before
+from ._errors import NO_MESSAGE, NO_SAGA, NO_TRANSACTION, TRANSACTION_FORGOTTEN, HubError
+
+# The column with the id that the hub knows.
+TABLES = {
+    "hub_inbox": "message_id",
+    "hub_outbox": "message_id",
+    "hub_branch": "tx_id",
+    "hub_saga_step": "saga_id",
+}
+
+_BATCH_SIZE = 500
+_CLOCK_SKEW = timedelta(days=1)
+
+
+class Pruner:
+    """`get` reads a path of the hub, and `execute` runs a statement in a transaction of its own."""
+
+    def __init__(
+        self, service: str, get: Callable[[str], Any], execute: Callable[..., list[tuple[Any, ...]]]
+    ) -> None:
+        self._service = service
+        self._get = get
+        self._execute = execute
+
+    def prune(self, table: str) -> None:
+        key = TABLES[table]
+        is_old = f"updated_at < {timestamp_before(RETENTION)}"
+        if table == "hub_branch":
+            is_old += " AND state <> 'prepared'"
+
+        def change(statement: str, ids: set[str]) -> None:
+            if ids:
+                self._execute(f"{statement} WHERE {is_old} AND {key} IN ({', '.join('?' * len(ids))})", *ids)
+
+        has_ended = None
+        while rows := self._execute(f"SELECT {key} FROM {table} WHERE {is_old} LIMIT {_BATCH_SIZE}"):
+            has_ended = has_ended or self._end_test(table)
+            if has_ended is None:
+                return
+
+            ids = {row[0] for row in rows}
+            ended = set(filter(has_ended, ids))
+            change(f"DELETE FROM {table}", ended)
+            # So that the next batch gets past them.
+            change(f"UPDATE {table} SET updated_at = CURRENT_TIMESTAMP", ids - ended)
+
+    def _end_test(self, table: str) -> Callable[[str], bool] | None:
+        """`None` if the hub's responses would prove nothing."""
+        if table == "hub_branch":
+            return self._is_transaction_forgotten
+        if table == "hub_saga_step":
+            return self._has_saga_ended
+
+        # The hub also responds with 404 to a token that may not see a message.
+        role = "target_service" if table == "hub_inbox" else "sender_service"
+        [(newest,)] = self._execute(f"SELECT message_id FROM {table} ORDER BY updated_at DESC LIMIT 1")
+        if self._read(path("messages", newest), NO_MESSAGE).get(role) != self._service:
+            return None
+
+        # Usually, the hub has no message of that age, which saves a call for each row.
+        before = datetime.now(timezone.utc) - RETENTION + _CLOCK_SKEW
+        query = urlencode(
+            {role: self._service, "created_before": before.isoformat(timespec="milliseconds"), "limit": 1}
+        )
+        page = self._get(f"/messages?{query}")
+        return self._has_message_ended if page["items"] or page.get("next_cursor") else lambda _: True
+
+    def _has_message_ended(self, message_id: str) -> bool:
+        found = self._read(path("messages", message_id), NO_MESSAGE)
+        return found.get("code") == NO_MESSAGE or found["status"] in (
+            "delivered",
+            "cancelled",
+            "expired",
+            "discarded",
+        )
+
+    def _is_transaction_forgotten(self, transaction_id: str) -> bool:
+        found = self._read(
+            path("transactions", transaction_id, "outcome"), NO_TRANSACTION, TRANSACTION_FORGOTTEN
+        )
+        return bool(found.get("code") == TRANSACTION_FORGOTTEN)
+
+    def _has_saga_ended(self, saga_id: str) -> bool:
+        found = self._read(path("sagas", saga_id), NO_SAGA)
+        return found["status"] in ("completed", "compensated") or found.get("saga_open") is False
+
+    def _read(self, target: str, *expected_codes: str) -> Any:
+        """The resource, or an expected problem."""
+        try:
+            return self._get(target)
+        except HubError as error:
+            if error.code not in expected_codes:
+                raise
+            return error.problem

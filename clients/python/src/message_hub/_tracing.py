@@ -1,0 +1,140 @@
+"""Passes the trace and the correlation id on, and makes spans if the application uses OpenTelemetry."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import quote
+
+from ._message import Message
+
+T = TypeVar("T")
+
+
+class Inherited(NamedTuple):
+    """It travels beside the body, so that a repeat in another trace is still a repeat."""
+
+    traceparent: str | None = None
+    tracestate: str | None = None
+    correlation_id: str | None = None
+
+    def headers(self) -> dict[str, str]:
+        headers = {
+            "traceparent": self.traceparent,
+            "tracestate": self.tracestate,
+            "Hub-Correlation-Id": quote(self.correlation_id or "", safe="", errors="replace"),
+        }
+        return {name: value for name, value in headers.items() if value and value.isascii()}
+
+
+class _Recorder:
+    """Notes a result in a span, and returns it."""
+
+    def __init__(self, span: Any = None) -> None:
+        self._span = span
+
+    def __call__(self, result: T) -> T:
+        if self._span is None:
+            return result
+
+        if isinstance(result, BaseException):
+            self._span.set_attribute("error.type", type(result).__name__)
+            self._span.set_status(_trace_api().StatusCode.ERROR)
+            self._span.record_exception(result)
+        elif isinstance(result, dict) and "id" in result:
+            self._span.set_attribute("messaging.message.id", result["id"])
+        elif isinstance(result, dict) and "results" in result:
+            self._span.set_attribute("messaging.batch.message_count", len(result["results"]))
+        return result
+
+
+# From the message whose handler runs this code.
+_received: ContextVar[Inherited | None] = ContextVar("message_hub_received", default=None)
+
+
+def inherited() -> Inherited:
+    """What a message gets that is sent now."""
+    received = _received.get() or Inherited()
+    carrier: dict[str, str] = {}
+    if _trace_api():
+        _propagator().inject(carrier)
+    return Inherited(**carrier, correlation_id=received.correlation_id) if carrier else received
+
+
+def producer_span(destination: str | None) -> AbstractContextManager[_Recorder]:
+    if destination is None or not _trace_api():
+        return nullcontext(_Recorder())
+    return _span("send", destination, {}, kind=_trace_api().SpanKind.PRODUCER)
+
+
+@contextmanager
+def consumer_span(message: Message) -> Iterator[_Recorder]:
+    """Messages that the block sends inherit from `message`."""
+    correlation_id = message.metadata.get("correlation_id")
+    received = Inherited(
+        message.traceparent, message.tracestate, None if correlation_id is None else str(correlation_id)
+    )
+
+    token = _received.set(received)
+    try:
+        with _process_span(message, received) if _trace_api() else nullcontext(_Recorder()) as record:
+            yield record
+    finally:
+        _received.reset(token)
+
+
+def untraced() -> AbstractContextManager[object]:
+    """Keeps an instrumented httpx from making a span for each poll."""
+    utils = sys.modules.get("opentelemetry.instrumentation.utils")
+    return getattr(utils, "suppress_instrumentation", nullcontext)()
+
+
+def _process_span(message: Message, received: Inherited) -> AbstractContextManager[_Recorder]:
+    attributes = {
+        "messaging.message.id": message.id,
+        "messaging.message.conversation_id": received.correlation_id,
+        "messaging.destination.subscription.name": message.topic and message.target,
+    }
+    parent = _propagator().extract(received.headers())
+    destination = message.topic or message.target or ""
+    return _span("process", destination, attributes, kind=_trace_api().SpanKind.CONSUMER, context=parent)
+
+
+@contextmanager
+def _span(
+    operation: str, destination: str, attributes: dict[str, str | None], **options: object
+) -> Iterator[_Recorder]:
+    attributes = attributes | {
+        "messaging.system": "message_hub",
+        "messaging.operation.name": operation,
+        "messaging.operation.type": operation,
+        "messaging.destination.name": destination,
+    }
+    known = {name: value for name, value in attributes.items() if value}
+
+    tracer = _trace_api().get_tracer("message_hub")
+    with tracer.start_as_current_span(
+        f"{operation} {destination}".strip(), attributes=known, **options
+    ) as span:
+        try:
+            yield _Recorder(span)
+        except Exception as error:
+            span.set_attribute("error.type", type(error).__name__)
+            raise
+
+
+def _trace_api() -> Any:
+    """An application that has not imported OpenTelemetry has no tracer."""
+    if "opentelemetry.trace" not in sys.modules:
+        return None
+    from opentelemetry import trace
+
+    return trace
+
+
+def _propagator() -> Any:
+    """The hub speaks W3C Trace Context, whatever the application's propagator is."""
+    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+    return TraceContextTextMapPropagator()

@@ -1,0 +1,63 @@
+"""Transactions with Django's `atomic`."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from .._adapter import DatabaseAdapter, refuse_transaction_end
+from .._outgoing import NO_TRANSACTION
+from .._schema import require_supported
+from .._scope import NOT_COMMITTED
+
+
+class DjangoDatabase(DatabaseAdapter[BaseDatabaseWrapper]):
+    """The database with the alias `using`. Handlers run in `atomic`, and get its connection."""
+
+    def __init__(self, using: str = DEFAULT_DB_ALIAS) -> None:
+        super().__init__()
+        self._using = using
+
+    @contextmanager
+    def begin(self) -> Iterator[BaseDatabaseWrapper]:
+        connection = connections[self._using]
+        require_supported(connection.vendor)
+        with transaction.atomic(self._using), connection.execute_wrapper(_guard):
+            yield connection
+
+    @contextmanager
+    def savepoint(self, connection: BaseDatabaseWrapper) -> Iterator[None]:
+        with transaction.atomic(self._using):
+            yield
+            # After an error that the block has caught, `atomic` rolls back without raising.
+            if connection.needs_rollback:
+                raise RuntimeError(NOT_COMMITTED)
+
+    def execute(
+        self, connection: BaseDatabaseWrapper, sql: str, parameters: Sequence[Any]
+    ) -> Sequence[Sequence[Any]]:
+        return execute_in_atomic(connection, sql, parameters)
+
+    def _after_commit(self, hook: Callable[[], None]) -> None:
+        # Inside the application's own `atomic`, the commit is still to come.
+        transaction.on_commit(hook, self._using)
+
+
+def execute_in_atomic(connection: Any, sql: str, parameters: Sequence[Any]) -> Sequence[Sequence[Any]]:
+    if not connection.in_atomic_block:
+        raise RuntimeError(f"{NO_TRANSACTION}: use transaction.atomic()")
+    with connection.cursor() as cursor:
+        cursor.execute(sql.replace("?", "%s"), parameters)
+        return list(cursor.fetchall()) if cursor.description else []
+
+
+def _guard(execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]) -> Any:
+    refuse_transaction_end(sql)
+
+    # After an error that makes SQLite roll back, each statement would commit by itself.
+    connection = context["connection"]
+    if connection.vendor == "sqlite" and not connection.connection.in_transaction:
+        raise transaction.TransactionManagementError("the transaction has ended")
+    return execute(sql, params, many, context)

@@ -1,0 +1,139 @@
+"""Transactions of a session that only the end of their block commits."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import cached_property
+from typing import Any, TypeVar
+
+from sqlalchemy import Connection, MetaData, event, text
+from sqlalchemy.orm import Session, SessionTransaction, sessionmaker
+
+from .._adapter import DatabaseAdapter, refuse_transaction_end
+from .._outcome import require_done
+from .._schema import require_supported
+from .._scope import NOT_COMMITTED
+from ._tables import metadata_for
+
+T = TypeVar("T")
+SessionT = TypeVar("SessionT")
+SyncSessionT = TypeVar("SyncSessionT", bound=Session)
+
+
+def sync_session(session: Any) -> Session:
+    unwrapped: Session = getattr(session, "sync_session", session)
+    return unwrapped
+
+
+def execute(connection: Connection, sql: str, parameters: Sequence[Any]) -> Sequence[Sequence[Any]]:
+    first, *rest = sql.replace(":", r"\:").split("?")
+    statement = first + "".join(f":p{index}{part}" for index, part in enumerate(rest))
+    result = connection.execute(
+        text(statement), {f"p{index}": value for index, value in enumerate(parameters)}
+    )
+    return result.all() if result.returns_rows else []
+
+
+class SessionAdapter(DatabaseAdapter[SessionT]):
+    """For a `Session`, or for an `AsyncSession` inside SQLAlchemy's greenlet."""
+
+    def __init__(self, sessions: Callable[..., SessionT]) -> None:
+        super().__init__()
+        self._sessions = sessions
+
+    @cached_property
+    def metadata(self) -> MetaData:
+        """The SDK's tables, for Alembic's `target_metadata` or for `create_all`."""
+        return metadata_for(sync_session(self._sessions()).get_bind().dialect.name)
+
+    @contextmanager
+    def begin(self) -> Iterator[SessionT]:
+        # Without autobegin, the session refuses work after the block.
+        outer = self._sessions(autobegin=False)
+        with sync_session(outer) as session, session.begin() as transaction, ExitStack() as guards:
+            connection = session.connection()
+            _begin_in_driver(connection)
+
+            guards.enter_context(_refusing_statements_that_end(connection))
+            for target in (session, transaction, connection):
+                guards.enter_context(_replacing(target, "commit", session.flush))
+            with _failing_after_rollback(session, transaction):
+                yield outer
+
+    @contextmanager
+    def savepoint(self, connection: SessionT) -> Iterator[None]:
+        session = sync_session(connection)
+        with session.begin_nested() as transaction, _failing_after_rollback(session, transaction):
+            # The session would send SAVEPOINT only with its own next statement.
+            session.connection()
+            yield
+            # After a RELEASE that has failed, SQLAlchemy would not roll back to the savepoint.
+            self.execute(connection, "SELECT 1", ())
+
+    def execute(self, connection: SessionT, sql: str, parameters: Sequence[Any]) -> Sequence[Sequence[Any]]:
+        return execute(sync_session(connection).connection(), sql, parameters)
+
+    def _call(self, function: Callable[[T, SessionT], object], argument: T, connection: SessionT) -> object:
+        result = function(argument, connection)
+        require_done(result)
+        # A new object in the reply gets its id here.
+        sync_session(connection).flush()
+        return result
+
+
+class SQLAlchemyDatabase(SessionAdapter[SyncSessionT]):
+    """PostgreSQL or SQLite through a `sessionmaker`. Handlers get a `Session`."""
+
+    def __init__(self, sessions: sessionmaker[SyncSessionT]) -> None:
+        if not isinstance(sessions, sessionmaker) or not issubclass(sessions.class_, Session):
+            raise TypeError("pass a sessionmaker, or use AsyncSQLAlchemyDatabase for an async_sessionmaker")
+        super().__init__(sessions)
+
+
+def _begin_in_driver(connection: Connection) -> None:
+    """sqlite3 begins a transaction only before a write, so the release of a savepoint would commit."""
+    require_supported(connection.dialect.name)
+    driver: Any = connection.connection.driver_connection
+    if getattr(driver, "autocommit", None) is True:
+        raise ValueError("the engine is in autocommit mode, so it has no transactions")
+    if connection.dialect.name == "sqlite" and not driver.in_transaction:
+        connection.exec_driver_sql("BEGIN IMMEDIATE")
+
+
+@contextmanager
+def _refusing_statements_that_end(connection: Connection) -> Iterator[None]:
+    def check(_connection: object, _cursor: object, statement: str, *_: object) -> None:
+        refuse_transaction_end(statement)
+
+    event.listen(connection, "before_cursor_execute", check)
+    try:
+        yield
+    finally:
+        event.remove(connection, "before_cursor_execute", check)
+
+
+@contextmanager
+def _failing_after_rollback(session: Session, transaction: SessionTransaction) -> Iterator[None]:
+    """`session.rollback()` fails only the innermost block, so that a step can still record its refusal."""
+    is_rolled_back = False
+
+    def rollback() -> None:
+        nonlocal is_rolled_back
+        is_rolled_back = True
+
+    with _replacing(session, "rollback", rollback):
+        yield
+    if is_rolled_back or not transaction.is_active:
+        raise RuntimeError(NOT_COMMITTED)
+
+
+@contextmanager
+def _replacing(target: object, method: str, replacement: Callable[[], None]) -> Iterator[None]:
+    previous = vars(target).get(method)
+    setattr(target, method, replacement)
+    try:
+        yield
+    finally:
+        if previous:
+            setattr(target, method, previous)
+        else:
+            delattr(target, method)

@@ -1,0 +1,71 @@
+"""Outgoing messages as objects of a session. They need no `await`, and follow its flushes and rollbacks."""
+
+from functools import partial
+from typing import Any
+
+from sqlalchemy import Connection, event
+from sqlalchemy.orm import Session, registry
+
+from .._json import loads
+from .._outgoing import NO_TRANSACTION, Writer, insert, unsupported, warn_without_relay
+from .._tracing import Inherited
+from ._database import execute, sync_session
+from ._tables import metadata_for
+
+
+class _Row:
+    id: int
+
+    def __init__(self, message: str, context: Inherited) -> None:
+        self.message = message
+        self.traceparent, self.tracestate, self.correlation_id = context
+
+
+# These columns are written in the same way in both dialects.
+registry().map_imperatively(
+    _Row,
+    metadata_for("postgresql").tables["hub_outgoing"],
+    include_properties=["id", "message", *Inherited._fields],
+    eager_defaults=False,
+)
+
+
+def writer(source: Any) -> Writer:
+    # A scoped session returns the current one.
+    target: object = sync_session(source() if hasattr(source, "session_factory") else source)
+    if not isinstance(target, Session | Connection):
+        raise unsupported(source)
+    transaction = target.get_transaction()
+
+    def write(message: str, context: Inherited) -> None:
+        nonlocal transaction
+        # SQLAlchemy would begin another transaction, which nobody commits.
+        if transaction is not None and transaction is not target.get_transaction():
+            raise RuntimeError(NO_TRANSACTION)
+
+        if isinstance(target, Connection):
+            insert(partial(execute, target), message, context)
+        else:
+            target.add(_Row(message, context))
+        transaction = target.get_transaction()
+
+    if isinstance(target, Session) and __name__ not in target.info:
+        target.info[__name__] = True
+        event.listen(target, "after_flush", _after_flush)
+    return write
+
+
+def _after_flush(session: Session, _context: object) -> None:
+    rows = sorted((row for row in session.new if isinstance(row, _Row)), key=lambda row: row.id)
+    if not rows:
+        return
+    connection = session.connection()
+
+    # A flush may insert a message before it waits for the lock of a row that it changes. With a new id, the
+    # messages about that row have the order of its changes.
+    if connection.dialect.name == "postgresql" and (session.dirty or session.deleted):
+        for row in rows:
+            if loads(row.message).get("ordering_key") is not None:
+                execute(connection, "UPDATE hub_outgoing SET id = DEFAULT WHERE id = ?", [row.id])
+
+    warn_without_relay(partial(execute, connection))

@@ -1,0 +1,146 @@
+"""The outboxes on the plain drivers, and the drivers beside an ORM."""
+
+import sqlite3
+from contextlib import contextmanager, suppress
+
+import psycopg
+import pytest
+from sqlalchemy import StaticPool, create_engine
+from sqlalchemy.orm import Session
+
+from message_hub import (
+    DatabaseAdapter,
+    NotAcceptedError,
+    PostgresDatabase,
+    Receiver,
+    SQLiteDatabase,
+    _outgoing,
+    outgoing,
+    schema,
+)
+from message_hub.testing import deliver
+from orms import Effect, connect, on_both, on_postgres, query, run_script
+from support import pull_service, statuses, unique_name
+
+COUNT_OUTGOING = "SELECT count(*) FROM hub_outgoing"
+
+
+@pytest.fixture
+def driver(database_url):
+    if database_url.startswith("sqlite"):
+        return SQLiteDatabase(database_url.removeprefix("sqlite:///"))
+    return PostgresDatabase(lambda: psycopg.connect(database_url))
+
+
+@on_both
+def test_outgoing_follows_any_transaction_and_needs_one(driver, database_url):
+    with driver.transaction() as db:
+        messages = outgoing(db)
+        messages.send("mail", "kept", "100% sure?")
+        with suppress(KeyError), driver.transaction():
+            messages.send("mail", "undone", None)
+            raise KeyError
+        with pytest.raises(TypeError, match="no option orderingkey"):
+            messages.send("mail", "misspelled", None, orderingkey="7")
+
+    with connect(database_url) as own:
+        for end in ("ROLLBACK", "COMMIT"):
+            own.execute("BEGIN")
+            outgoing(own).send("mail", "own", None)
+            own.execute(end)
+        for late in (messages, outgoing(own)):
+            with pytest.raises(RuntimeError, match="needs an open transaction"):
+                late.send("mail", "late", None)
+
+    assert query(database_url, COUNT_OUTGOING) == [2]
+
+
+@on_postgres
+def test_a_role_needs_no_right_to_create_or_read_the_outbox_table(driver, database_url, monkeypatch):
+    role = unique_name()
+    run_script(database_url, f"DROP TABLE hub_outgoing; CREATE ROLE {role}")
+    limited = PostgresDatabase(lambda: psycopg.connect(database_url, options=f"-crole={role}"))
+    assert query(database_url, "SELECT to_regclass('hub_outgoing')") == [None]
+
+    run_script(database_url, f"{schema.sql('postgresql')} GRANT INSERT ON hub_outgoing TO {role}")
+    monkeypatch.setattr(_outgoing, "_next_relay_check", 0)
+    with limited.transaction() as db:
+        outgoing(db).send("mail", "note", None)
+    assert query(database_url, COUNT_OUTGOING) == [1]
+
+
+def test_a_held_message_with_its_own_key_is_sent_once_after_cancelled_attempts(server, hub, driver):
+    mail = pull_service(server).service
+    for _ in range(2):
+        crashed = hub.outbox()
+        crashed.send(mail, "keyed", None, idempotency_key=mail)
+        hub.call("POST", f"/messages/{crashed.hold()[0]}/discard")
+
+    with driver.outbox(hub) as (_, outbox):
+        outbox.send(mail, "keyed", None, idempotency_key=mail)
+        outbox.send(mail, "plain", None)
+    with pytest.raises(NotAcceptedError, match="is pending"), driver.outbox(hub) as (_, outbox):
+        outbox.send(mail, "keyed", None, idempotency_key=mail)
+
+    assert sorted(statuses(hub, mail)) == ["cancelled", "cancelled", "pending", "pending"]
+
+
+def test_held_messages_warn_once_about_an_ordering_key_and_an_unseen_commit(server, hub, caplog):
+    mail = pull_service(server).service
+    for _ in range(2):
+        with hub.outbox() as outbox:
+            outbox.send(mail, "note", None, ordering_key="7")
+            outbox.hold()
+
+    assert caplog.text.count("do not keep the order") == caplog.text.count("has no `database`") == 1
+
+
+def test_the_idle_rollbacks_of_an_orm_do_not_end_a_transaction_of_sqlite(driver, database_url):
+    query(database_url, "CREATE TABLE effects (name TEXT)")
+    receiver = Receiver()
+
+    @receiver.on("*")
+    @driver.once
+    def handle(message, db):
+        with Session(create_engine("sqlite://", creator=lambda: db, poolclass=StaticPool)) as session:
+            session.add(Effect(name=message.type))
+            session.flush()
+            if message.type == "committed":
+                session.commit()
+                session.get(Effect, "committed")
+
+    deliver(receiver, "committed", None)
+    with pytest.raises(sqlite3.DatabaseError):
+        deliver(receiver, "rolled back", None)
+    assert query(database_url, "SELECT name FROM effects") == ["committed"]
+
+
+def test_a_plain_driver_points_users_of_django_to_its_integration(driver, caplog):
+    driver.once(lambda message, db: None)
+    assert "use message_hub.django.DjangoDatabase" in caplog.text
+
+
+@on_postgres
+def test_an_adapter_of_three_methods_gets_outgoing_and_notices_a_failed_transaction(driver, database_url):
+    class Adapter(DatabaseAdapter):
+        @contextmanager
+        def begin(self):
+            with psycopg.connect(database_url) as connection:
+                yield connection.cursor()
+
+        def savepoint(self, cursor):
+            return cursor.connection.transaction()
+
+        def execute(self, cursor, sql, parameters):
+            cursor.execute(sql.replace("?", "%s"), parameters)
+            return cursor.fetchall() if cursor.description else []
+
+    def send(sql):
+        with Adapter().transaction() as cursor, suppress(psycopg.DataError):
+            outgoing(cursor).send("mail", "note", None)
+            cursor.execute(sql)
+
+    send("SELECT 1")
+    with pytest.raises(RuntimeError, match="cannot commit"):
+        send("SELECT 1 / 0")
+    assert query(database_url, COUNT_OUTGOING) == [1]

@@ -1,0 +1,245 @@
+"""`once`, saga steps, participants and the outboxes in the transactions of SQLAlchemy and Django."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+
+import pytest
+from django.db import transaction
+from sqlalchemy.exc import InvalidRequestError
+from werkzeug.serving import make_server
+
+from message_hub import AsyncHub, Message, Participant, Receiver, Reject, SagaContext, _outgoing, outgoing
+from message_hub._attempt import AbortedError
+from message_hub.testing import AsyncHubServer
+from orms import ORMS, AsyncAlchemy, Django, Effect, SyncAlchemy, in_loop, on_both, on_postgres, query
+from support import SECRET, ended, pull_service, statuses, until
+
+ACTION, COMPENSATION = (SagaContext("saga", "pay", phase, {}) for phase in ("action", "compensation"))
+
+
+def only(*orms):
+    return pytest.mark.parametrize("orm", orms, indirect=True)
+
+
+@pytest.fixture(params=ORMS)
+def orm(request, database_url):
+    with closing(request.param(database_url)) as orm:
+        yield orm
+
+
+@on_both
+def test_a_handler_that_fails_twice_charges_once_and_a_rolled_back_savepoint_sends_nothing(orm):
+    def charge(message, db):
+        outgoing(db).send("mail", "note", "before")
+        with suppress(KeyError), orm.savepoint(db):
+            outgoing(db).send("mail", "note", "flushed")
+            orm.add(db, "undone")
+            outgoing(db).send("mail", "note", "pending")
+            raise KeyError
+
+        orm.add(db, f"charge {message.attempt}")
+        outgoing(db).publish("charges", "note", "after")
+        return OSError() if message.attempt < 3 else message.attempt
+
+    for attempt in (1, 2):
+        with pytest.raises(OSError):
+            orm.deliver(charge, id="same", attempt=attempt)
+    with ThreadPoolExecutor() as replicas:
+        [winner] = set(
+            replicas.map(lambda attempt: orm.deliver(charge, id="same", attempt=attempt), (3, 4, 5))
+        )
+
+    assert (orm.effects(), orm.sent()) == ([f"charge {winner}"], ["before", "after"])
+
+
+@on_both
+def test_a_handler_whose_transaction_has_failed_or_ended_keeps_nothing(orm):
+    insert = "INSERT OR ROLLBACK" if orm.url.startswith("sqlite") else "INSERT"
+
+    def handle(message, db):
+        orm.add(db, "before")
+        with suppress(Exception):
+            match message.content:
+                case "rollback":
+                    orm.roll_back(db)
+                case "orm":
+                    orm.add(db, "before")
+                case "sql":
+                    orm.execute(db, f"{insert} INTO effects VALUES ('before')")
+        with suppress(Exception):
+            orm.add(db, "after")
+
+    for saga in (None, ACTION):
+        for fault in ("rollback", "orm", "sql"):
+            with pytest.raises(Exception, match=r"transaction|savepoint"):
+                orm.deliver(handle, fault, saga=saga)
+    with pytest.raises(RuntimeError, match="no statement may end"):
+        orm.deliver(lambda _, db: orm.execute(db, "COMMIT"))
+
+    assert orm.effects() == query(orm.url, "SELECT 1 FROM hub_inbox UNION SELECT 1 FROM hub_saga_step") == []
+
+
+@on_both
+@only(SyncAlchemy, AsyncAlchemy)
+def test_a_commit_of_the_session_waits_for_the_end_of_the_handler(orm):
+    def handle(message, session):
+        session.add(Effect(name=message.content))
+        for target in (session, session.connection(), session.get_transaction()):
+            target.commit()
+        return Reject() if message.content == "rejected" else None
+
+    for saga in (None, ACTION):
+        with pytest.raises(Reject):
+            orm.deliver(handle, "rejected", saga=saga)
+    orm.deliver(handle, "kept")
+
+    assert orm.effects() == ["kept"]
+
+
+@on_both
+def test_a_refused_action_is_undone_and_recorded_even_after_a_rollback(orm):
+    def refuse(message, db):
+        outgoing(db).send("mail", "note", "undone")
+        orm.add(db, "twice")
+        try:
+            orm.add(db, "twice")
+        except Exception:
+            orm.roll_back(db)
+            raise Reject("exists") from None
+
+    for handler in (refuse, lambda _, db: orm.add(db, "second try")):
+        with pytest.raises(Reject, match="exists"):
+            orm.deliver(handler, saga=ACTION)
+
+    assert orm.effects() == orm.sent() == []
+
+
+def test_an_invalid_action_needs_no_valid_compensation(orm):
+    def handle(message: Message[int], db):
+        orm.add(db, "ran")
+
+    with pytest.raises(Reject, match="the content is invalid"):
+        orm.deliver(handle, "ten", saga=ACTION)
+    orm.deliver(handle, "ten", saga=COMPENSATION)
+
+    assert orm.effects() == []
+
+
+def test_outgoing_is_refused_after_its_transaction(orm):
+    kept = []
+    orm.deliver(lambda _, db: kept.extend([db, outgoing(db)]))
+
+    for late in (outgoing(kept[0]), kept[1]):
+        with pytest.raises((RuntimeError, InvalidRequestError), match="transaction"):
+            late.send("mail", "note", None)
+
+
+@on_postgres
+def test_a_handler_that_times_out_in_a_statement_commits_nothing(orm):
+    def handle(message, db):
+        orm.add(db, f"slept {message.content}")
+        orm.execute(db, f"SELECT pg_sleep({message.content})")
+
+    with pytest.raises(AbortedError, match="timed out"):
+        orm.deliver(handle, 0.6, timeout=0.5, id="same")
+    orm.deliver(handle, 0, id="same")
+
+    assert orm.effects() == ["slept 0"]
+
+
+@on_both
+def test_outgoing_warns_if_no_relay_has_taken_an_old_row(orm, monkeypatch, caplog):
+    for is_old in (False, True):
+        monkeypatch.setattr(_outgoing, "_next_relay_check", 0)
+        orm.deliver(lambda _, db: outgoing(db).send("mail", "note", None))
+
+        assert ("message-hub relay" in caplog.text) == is_old
+        query(orm.url, "UPDATE hub_outgoing SET created_at = '2020-01-01 00:00:00'")
+
+
+@on_both
+def test_a_participant_passes_the_check(server, orm):
+    def step(name):
+        return orm.adapt(lambda branch, db: orm.add(db, f"{name} {branch.transaction_id} {branch.id}"))
+
+    participant = Participant(orm.database, **{name: step(name) for name in ("prepare", "commit", "abort")})
+    web = make_server("127.0.0.1", 0, Receiver(secret=SECRET, participant=participant).wsgi(), threaded=True)
+    threading.Thread(target=web.serve_forever, args=(0.01,), daemon=True).start()
+    try:
+        url = f"http://127.0.0.1:{web.port}"
+        server.run("participant", "check", url, "--secret", f"whsec_{SECRET}==", "--timeout", "60s")
+    finally:
+        web.shutdown()
+
+    steps = [effect.split()[0] for effect in orm.effects()]
+    assert steps.count("prepare") == steps.count("commit") + steps.count("abort") > 0
+
+
+@on_postgres
+@only(SyncAlchemy)
+def test_the_messages_about_a_row_have_the_order_of_its_changes(orm):
+    def delete():
+        with orm.sessions.begin() as session:
+            session.delete(session.get(Effect, "row"))
+            for content in ("second", "third"):
+                outgoing(session).send("mail", "note", content, ordering_key="row")
+
+    query(orm.url, "INSERT INTO effects VALUES ('row')")
+    with ThreadPoolExecutor() as threads, orm.sessions.begin() as session:
+        session.get(Effect, "row", with_for_update=True)
+        threads.submit(delete)
+        until(lambda: query(orm.url, "SELECT 1 FROM pg_locks WHERE NOT granted"))
+        outgoing(session).send("mail", "note", "first", ordering_key="row")
+
+    assert orm.sent() == ["first", "second", "third"]
+
+
+@on_both
+@only(AsyncAlchemy)
+def test_held_messages_join_an_async_handler_and_its_consumer_answers_check_backs(server, hub, orm):
+    worker, mail = pull_service(server), pull_service(server).service
+    receiver = Receiver(database=orm.database)
+    client = AsyncHub(worker.service, url=server.url, token=server.token)
+
+    @receiver.on("order")
+    @orm.database.once
+    async def order(message, session):
+        for name in ("undone", "kept"):
+            with suppress(KeyError):
+                async with orm.database.outbox(client) as (inner, outbox):
+                    inner.add(Effect(name=name))
+                    outbox.send(mail, name, None)
+                    await session.commit()
+                    if name == "undone":
+                        raise KeyError
+
+    async def consume():
+        async with client, AsyncHubServer(server) as helper:
+            helper.consume(worker.service, receiver)
+            await helper.client("tester").request(worker.service, "order", None)
+            await asyncio.to_thread(ended, hub, orphan["id"])
+
+    message = {
+        "sender_service": worker.service,
+        "target_service": mail,
+        "message_type": "orphan",
+        "content": 0,
+    }
+    check = {"check": {"path": "/outbox/check"}, "check_after_seconds": 1}
+    orphan = hub.call("POST", "/messages?hold=true", message | check)
+    until(lambda: hub.call("GET", f"/services/{worker.service}/check-backs")["items"])
+    in_loop(consume())
+
+    assert (orm.effects(), sorted(statuses(hub, mail))) == (["kept"], ["cancelled", "pending"])
+
+
+@only(Django)
+def test_held_messages_wait_for_the_outermost_atomic(server, hub, orm):
+    mail = pull_service(server).service
+    with transaction.atomic(orm.alias):
+        with orm.database.outbox(hub) as (_, outbox):
+            outbox.send(mail, "note", None)
+        assert statuses(hub, mail) == ["held"]
+    assert statuses(hub, mail) == ["pending"]
