@@ -64,6 +64,8 @@ def test_the_example_stays_consistent_while_the_leader_is_killed(tmp_path):
             example.expect(rf"{label}(\S+)")[1] for label in ["HUB_URL=", "HUB_TOKEN=", "logs: "]
         )
         hub = Hub("tester", url=url, token=token)
+        # Its run at night would change the gold.
+        hub.call("POST", "/schedules/nightly-wages/disable")
         is_killed = Event()
         players = [pool.submit(play, is_killed) for _ in range(4)]
         try:
@@ -74,14 +76,9 @@ def test_the_example_stays_consistent_while_the_leader_is_killed(tmp_path):
         for player in players:
             assert_consistent(*player.result())
         assert_only_the_first_larger_bag_is_paid(1)
-        hub.call("POST", "/schedules/nightly-prune/run")
-        delivered = "/messages?correlation_id=schedule:nightly-prune&status=delivered"
-        until(
-            lambda: (
-                {"character", "inventory", "wallet"}
-                <= {message["target_service"] for message in hub.call("GET", delivered)["items"]}
-            )
-        )
+        gold = wallet(1).json()["gold"]
+        hub.call("POST", "/schedules/nightly-wages/run")
+        until(lambda: wallet(1).json()["gold"] == gold + 5)
         assert hub.call("GET", "/dead-letters")["items"] == []
         example.terminate()
         example.wait(120)

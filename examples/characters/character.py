@@ -1,25 +1,40 @@
 """The public API: creates and renames characters, and buys their items and bags."""
 
-import json
 import os
-import sqlite3
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any, Literal
 
 from fastapi import FastAPI, HTTPException, Response
 from pydantic import BaseModel
+from sqlalchemy import JSON
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
-from message_hub import Hub, Message, Receiver, ReplyError, ReplyTimeoutError, RolledBackError, SQLiteDatabase
+from message_hub import AsyncHub, Message, Receiver, ReplyError, ReplyTimeoutError, RolledBackError, outgoing
+from message_hub.fastapi import mount
+from message_hub.sqlalchemy import AsyncSQLAlchemyDatabase
 
 PRICES = {"rope": 5, "sword": 60}
 
-hub = Hub(service="character")
-database = SQLiteDatabase("character.db")
-receiver = Receiver(secret=os.environ["CHARACTER_SECRET"], database=database)
-app = FastAPI()
-app.mount("/hub", receiver.asgi())
+engine = create_async_engine("sqlite+aiosqlite:///character.db", connect_args={"timeout": 30})
+sessions = async_sessionmaker(engine)
+database = AsyncSQLAlchemyDatabase(sessions)
+hub = AsyncHub(service="character")
+receiver = Receiver(hub=hub, secret=os.environ["CHARACTER_SECRET"])
 
-with database.transaction() as db:
-    db.execute("CREATE TABLE IF NOT EXISTS characters (id INTEGER PRIMARY KEY, name, sheet, portrait)")
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Character(Base):
+    __tablename__ = "characters"
+
+    id: Mapped[int] = mapped_column(primary_key=True)
+    name: Mapped[str]
+    sheet: Mapped[dict[str, int]] = mapped_column(JSON)
+    portrait: Mapped[str | None]
 
 
 class Name(BaseModel):
@@ -34,41 +49,70 @@ class Purchase(BaseModel):
     item: Literal["rope", "sword"]
 
 
+class Named(Name):
+    id: int
+
+
+class Portrait(BaseModel):
+    id: int
+    svg: str
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    async with engine.begin() as connection:
+        for metadata in (Base.metadata, database.metadata):
+            await connection.run_sync(metadata.create_all)
+    yield
+    await engine.dispose()
+
+
+app = FastAPI(lifespan=lifespan)
+mount(app, receiver)
+
+
 @app.post("/characters")
-def create(character: NewCharacter) -> dict[str, Any]:
+async def create(new: NewCharacter) -> dict[str, Any]:
     # A request with a reply.
     try:
-        sheet = hub.request("rules", "sheet.compute", {"role": character.role}, timeout=60)
+        sheet = await hub.request(
+            "rules", "sheet.compute", {"role": new.role}, reply_type=dict[str, int], timeout=60
+        )
     except ReplyTimeoutError as error:
         raise HTTPException(504, "the rules did not answer") from error
     except ReplyError as error:
         raise HTTPException(422, error.reply) from error
 
     # An outbox: the event goes out if, and only if, the row is committed.
-    with database.outbox(hub) as (db, outbox):
-        row = (character.name, json.dumps(sheet))
-        id = db.execute("INSERT INTO characters (name, sheet) VALUES (?, ?)", row).lastrowid
-        event = {"id": id, "name": character.name}
-        outbox.publish("characters", "character.created", event, ordering_key=str(id))
-    return event | {"sheet": sheet}
+    async with sessions.begin() as session:
+        character = Character(name=new.name, sheet=sheet)
+        session.add(character)
+        await session.flush()
+
+        event = Named(id=character.id, name=character.name)
+        outgoing(session).publish("characters", "character.created", event, ordering_key=str(event.id))
+    return event.model_dump() | {"sheet": sheet}
 
 
 @app.patch("/characters/{id}")
-def rename(id: int, change: Name) -> dict[str, Any]:
-    with database.outbox(hub) as (db, outbox):
-        if not db.execute("UPDATE characters SET name = ? WHERE id = ?", (change.name, id)).rowcount:
+async def rename(id: int, change: Name) -> Named:
+    async with sessions.begin() as session:
+        character = await session.get(Character, id)
+        if character is None:
             raise HTTPException(404)
-        event = {"id": id, "name": change.name}
+        character.name = change.name
+
+        event = Named(id=id, name=change.name)
         # The ordering key keeps the events of one character in order.
-        outbox.publish("characters", "character.renamed", event, ordering_key=str(id))
+        outgoing(session).publish("characters", "character.renamed", event, ordering_key=str(id))
     return event
 
 
 @app.post("/characters/{id}/purchases")
-def buy(id: int, purchase: Purchase) -> dict[str, str]:
+async def buy(id: int, purchase: Purchase) -> dict[str, str]:
     # A transaction: both services do their part, or neither does.
     try:
-        with hub.transaction() as transaction:
+        async with hub.transaction() as transaction:
             transaction.enlist("wallet", {"id": id, "price": PRICES[purchase.item]})
             transaction.enlist("inventory", {"id": id, "item": purchase.item})
     except RolledBackError as error:
@@ -77,10 +121,10 @@ def buy(id: int, purchase: Purchase) -> dict[str, str]:
 
 
 @app.post("/characters/{id}/larger-bag")
-def buy_larger_bag(id: int, response: Response) -> dict[str, str]:
+async def buy_larger_bag(id: int, response: Response) -> dict[str, str]:
     # A saga: the wallet pays at once, and gets its gold back if the inventory refuses.
     order = {"id": id, "price": 10}
-    saga_id = hub.start_saga(
+    saga_id = await hub.start_saga(
         [
             {
                 "name": "pay",
@@ -96,7 +140,7 @@ def buy_larger_bag(id: int, response: Response) -> dict[str, str]:
             },
         ]
     )
-    saga = hub.wait_for_saga(saga_id, timeout=60)
+    saga = await hub.wait_for_saga(saga_id, timeout=60)
     if saga["status"] == "compensated":
         raise HTTPException(409, [step["reply"] for step in saga["steps"] if step["status"] == "rejected"])
     if saga["status"] != "completed":
@@ -105,22 +149,16 @@ def buy_larger_bag(id: int, response: Response) -> dict[str, str]:
 
 
 @app.get("/characters/{id}/portrait")
-def portrait(id: int) -> Response:
-    with database.transaction() as db:
-        row = db.execute(
-            "SELECT portrait FROM characters WHERE id = ? AND portrait NOT NULL", (id,)
-        ).fetchone()
-    if row is None:
+async def portrait(id: int) -> Response:
+    async with sessions() as session:
+        character = await session.get(Character, id)
+    if character is None or character.portrait is None:
         raise HTTPException(404, "not painted yet")
-    return Response(row[0], media_type="image/svg+xml")
+    return Response(character.portrait, media_type="image/svg+xml")
 
 
 @receiver.on("portrait.painted")
 @database.once
-def store_portrait(message: Message, db: sqlite3.Connection) -> None:
-    db.execute("UPDATE characters SET portrait = :svg WHERE id = :id", message.content)
-
-
-@receiver.on("records.prune")
-def prune(message: Message) -> None:
-    database.prune()
+async def store_portrait(message: Message[Portrait], session: AsyncSession) -> None:
+    character = await session.get_one(Character, message.content.id)
+    character.portrait = message.content.svg

@@ -1,13 +1,11 @@
 label: characters
 
-topics: [characters, maintenance]
+topics: [characters]
 
 services:
   character:
     url: http://127.0.0.1:9101/hub
     signing_secret: { env: CHARACTER_SECRET }
-    subscriptions:
-      maintenance: {}
 
   rules:
     url: http://127.0.0.1:9102/hub
@@ -18,14 +16,12 @@ services:
     signing_secret: { env: INVENTORY_SECRET }
     subscriptions:
       characters: {}
-      maintenance: {}
 
   wallet:
     url: http://127.0.0.1:9104/hub
     signing_secret: { env: WALLET_SECRET }
     subscriptions:
       characters: { message_types: [character.created] }
-      maintenance: {}
 
   portrait:
     delivery: { mode: pull }
@@ -33,7 +29,7 @@ services:
       characters: { message_types: [character.created] }
 
 schedules:
-  nightly-prune:
+  nightly-wages:
     cron: "30 2 * * *"
     time_zone: Europe/Berlin
-    message: { sender_service: character, topic: maintenance, message_type: records.prune, content: {} }
+    message: { sender_service: character, target_service: wallet, message_type: wages.pay, content: 5 }

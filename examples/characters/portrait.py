@@ -3,10 +3,17 @@
 import hashlib
 import time
 
+from pydantic import BaseModel
+
 from message_hub import Hub, Message, Receiver
 
 hub = Hub(service="portrait")
 receiver = Receiver()
+
+
+class Character(BaseModel):
+    id: int
+    name: str
 
 
 def paint(name: str) -> str:
@@ -19,8 +26,8 @@ def paint(name: str) -> str:
 
 
 @receiver.on("character.created")
-def created(message: Message) -> None:
-    portrait = {"id": message.content["id"], "svg": paint(message.content["name"])}
+def created(message: Message[Character]) -> None:
+    portrait = {"id": message.content.id, "svg": paint(message.content.name)}
     # With this key, a repeated job sends no second message.
     hub.send("character", "portrait.painted", portrait, idempotency_key=message.id)
 
