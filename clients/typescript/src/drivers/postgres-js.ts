@@ -12,8 +12,8 @@ export interface PostgresJsPool {
 }
 
 export function postgresJsAdapter(pool: PostgresJsPool): Required<DatabaseAdapter<PostgresJsConnection>> {
-  // Version 4 has no such property.
-  if ("parameters" in pool)
+  // This method is new in version 4.
+  if (!("identifier" in pool))
     throw new TypeError(
       "after a lost connection, postgres 3 runs the rest of a transaction outside it: use postgres 4, or node-postgres",
     );
