@@ -97,6 +97,9 @@ pub struct Call {
     pub timeout: Duration,
     /// How many bytes of the response body are kept; at most [`MAX_DRAINED_BODY`](super::MAX_DRAINED_BODY) are ever read.
     pub body_limit: usize,
+    /// Whether the caller takes a 4xx as proof that nothing was done. If an earlier request of the call may have arrived, such a
+    /// response counts as a broken connection.
+    pub needs_certain_refusal: bool,
     /// Tells whether the request may have left. Keep a clone to check after the call was dropped.
     pub send_state: SendState,
 }
@@ -253,7 +256,13 @@ impl Outbound {
                     connections.guarded.timeout_failure(&call.uri, call.timeout).class()
                 }),
             };
+
+            let is_uncertain =
+                |status| may_have_arrived && call.needs_certain_refusal && (400..500).contains(&status);
             let error = match result {
+                Ok(response) if is_uncertain(response.status().as_u16()) => {
+                    return Err(TransportError::Broken);
+                }
                 Ok(response) => {
                     if let Some(info) = response.extensions().get::<Arc<ConnectionInfo>>() {
                         info.responded();
@@ -267,6 +276,9 @@ impl Outbound {
             };
             let disposition = classify(&error, &send_state, may_be_http2(&call.uri) && !over_http1);
             match disposition {
+                Disposition::StatusOnly(status) if is_uncertain(status) => {
+                    return Err(TransportError::Broken);
+                }
                 Disposition::StatusOnly(status) => return Ok(ResponseHead::StatusOnly(status)),
                 Disposition::Unprocessed if may_have_arrived => {
                     back_off(backoff.next(), deadline.as_mut(), TransportError::Broken).await?;
@@ -343,6 +355,7 @@ mod tests {
             body: Bytes::new(),
             timeout: OPTIONAL_BODY_TIMEOUT,
             body_limit: 0,
+            needs_certain_refusal: false,
             send_state: SendState::default(),
         }
     }

@@ -67,6 +67,7 @@ impl Delivery<'_> {
             body: body.into(),
             timeout,
             body_limit: if self.message.keeps_reply() { MAX_REPLY_BYTES } else { MAX_KEPT_BODY },
+            needs_certain_refusal: self.message.saga().is_some(),
             send_state: SendState::default(),
         })
     }

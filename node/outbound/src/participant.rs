@@ -59,6 +59,7 @@ impl Callback<'_> {
             body: body.into(),
             timeout,
             body_limit: MAX_DRAINED_BODY,
+            needs_certain_refusal: false,
             send_state,
         })
     }
@@ -170,6 +171,7 @@ pub fn check_back_request(
         body: Bytes::new(),
         timeout,
         body_limit: MAX_DRAINED_BODY,
+        needs_certain_refusal: false,
         send_state,
     })
 }

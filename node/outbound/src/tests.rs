@@ -142,6 +142,7 @@ fn call(uri: Uri, timeout: Duration) -> Call {
         body: Bytes::from_static(b"{}"),
         timeout,
         body_limit: MAX_KEPT_BODY,
+        needs_certain_refusal: false,
         send_state: SendState::default(),
     }
 }

@@ -100,6 +100,7 @@ async fn get(client: &Outbound, url: &Uri) -> Result<String, String> {
         body: Bytes::new(),
         timeout: REQUEST_TIMEOUT,
         body_limit: MAX_DRAINED_BODY,
+        needs_certain_refusal: false,
         send_state: SendState::default(),
     };
     let FullResponse { response, body_end, .. } =

@@ -8,9 +8,9 @@ use super::*;
 use crate::connections::Lifetimes;
 use crate::connector::GuardedConnector;
 
-/// Answers the first request on the first connection, and hangs up on the second one. After that, it either accepts new
-/// connections (`lives`) or is gone.
-async fn closing_server(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
+/// Answers the first request on the first connection, and hangs up on the second one. After that, it either responds on a new
+/// connection with `response`, or is gone.
+async fn closing_server(response: Option<Vec<u8>>) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let uri = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
     let requests = Arc::<AtomicUsize>::default();
@@ -20,20 +20,20 @@ async fn closing_server(lives: bool) -> (Uri, Arc<AtomicUsize>, JoinSet<()>) {
         let (mut first, _) = listener.accept().await.unwrap();
         assert!(read_request(&mut first).await);
         first.write_all(&ok(b"")).await.unwrap();
-        let listener = Some(listener).filter(|_| lives);
+        let listener = Some(listener).zip(response);
         assert!(read_request(&mut first).await);
         drop(first);
         seen.store(2, Ordering::SeqCst);
-        let Some(listener) = listener else { return };
+        let Some((listener, response)) = listener else { return };
         let (second, _) = listener.accept().await.unwrap();
-        serve(second, Behavior::Respond(ok(b"")), seen).await;
+        serve(second, Behavior::Respond(response), seen).await;
     });
     (uri, requests, tasks)
 }
 
 #[tokio::test]
 async fn a_used_connection_that_ends_without_an_answer_costs_no_attempt() {
-    let (uri, requests, _server) = closing_server(true).await;
+    let (uri, requests, _server) = closing_server(Some(ok(b""))).await;
     let client = client();
     for _ in 0..2 {
         assert_eq!(
@@ -47,12 +47,28 @@ async fn a_used_connection_that_ends_without_an_answer_costs_no_attempt() {
 
 #[tokio::test]
 async fn what_a_used_connection_took_along_may_have_arrived() {
-    let (uri, _requests, _server) = closing_server(false).await;
+    let (uri, _requests, _server) = closing_server(None).await;
     let client = client();
     assert!(client.call(call(uri.clone(), LONG_TIMEOUT)).await.is_ok());
     idle().await;
     // Nobody accepts the new connection. That does not prove that the request never arrived.
     assert_eq!(client.call(call(uri, LONG_TIMEOUT)).await, Err(TransportError::Broken));
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_repeated_request_is_not_certain() {
+    for (needs_certain_refusal, expected) in [(false, Ok(400)), (true, Err(TransportError::Broken))] {
+        let refusal = b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n".to_vec();
+        let (uri, requests, _server) = closing_server(Some(refusal)).await;
+        let client = client();
+        assert!(client.call(call(uri.clone(), LONG_TIMEOUT)).await.is_ok());
+        idle().await;
+
+        let response = client.call(Call { needs_certain_refusal, ..call(uri, LONG_TIMEOUT) }).await;
+
+        assert_eq!(requests.load(Ordering::SeqCst), 3, "the second request was repeated once");
+        assert_eq!(response.map(|response| response.status), expected);
+    }
 }
 
 /// Lets the connection return to the pool: a separate task does that.

@@ -41,6 +41,7 @@ pub(super) async fn probe(outbound: &Outbound, url: &str, check: &HealthCheck) -
         body: Bytes::new(),
         timeout,
         body_limit: MAX_KEPT_BODY,
+        needs_certain_refusal: false,
         send_state: SendState::default(),
     };
     from_response(&outbound.call(call).await)
