@@ -73,6 +73,10 @@ impl ConsumerQueue for FakeConsumers {
         Ok(Vec::new())
     }
 
+    async fn late_acked(&self) -> Result<Vec<MessageId>, StoreError> {
+        Ok(Vec::new())
+    }
+
     async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError> {
         Ok(Vec::new())
     }

@@ -104,6 +104,9 @@ pub trait ConsumerQueue: Send + Sync + 'static {
     /// The targets that have blocked ordering keys; may lag.
     async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError>;
 
+    /// The delivered messages whose keys wait for the holder of their last lease; may lag.
+    async fn late_acked(&self) -> Result<Vec<MessageId>, StoreError>;
+
     /// The refusal that a message of this size would get because the target's backlog is full; may lag. Cheap enough for every send.
     async fn backlog_refusal(
         &self,

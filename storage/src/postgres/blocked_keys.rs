@@ -1,6 +1,6 @@
 //! Finds the ordering keys that make no progress.
 
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{BlockedKey, BlockedKeyCount};
 use hub_core::time::Timestamp;
 
@@ -50,6 +50,12 @@ pub(super) async fn list(
         })
     };
     rows.iter().map(read).collect()
+}
+
+pub(super) async fn late_acked(inner: &Inner) -> Result<Vec<MessageId>, PgError> {
+    let query = || sqlx::query("SELECT id FROM key_locks WHERE attempt IS NOT NULL");
+    let rows = inner.reads.read("listing late acks", inner.default_deadline(), query).await?;
+    rows.iter().map(|row| row::message_id(row, "id")).collect()
 }
 
 pub(super) async fn count(inner: &Inner) -> Result<Vec<BlockedKeyCount>, PgError> {

@@ -150,6 +150,10 @@ impl ConsumerQueue for Store {
         blocked_keys::list(self.inner(), target, limit).await.map_err(PgError::into_read_error)
     }
 
+    async fn late_acked(&self) -> Result<Vec<MessageId>, StoreError> {
+        blocked_keys::late_acked(self.inner()).await.map_err(PgError::into_read_error)
+    }
+
     async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError> {
         blocked_keys::count(self.inner()).await.map_err(PgError::into_read_error)
     }

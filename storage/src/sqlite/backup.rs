@@ -25,11 +25,12 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
 const DURING: &str = "copying the database";
 
-/// Selects the messages that have not finished, the copies of those that are publications, and the messages that have finished
+/// Selects the messages that have not finished or lock a key, the copies of those that are publications, and those that have finished
 /// since a time. The id of a copy begins with the time of its publication. Reads no other history.
 const SELECT_NEEDED: &str = "
     INSERT OR IGNORE INTO needed SELECT d.seq FROM live.deliveries d
         UNION ALL SELECT m.seq FROM live.held h CROSS JOIN live.messages m ON m.id = h.id
+        UNION ALL SELECT m.seq FROM live.key_locks k CROSS JOIN live.messages m ON m.id = k.id
         UNION ALL SELECT m.seq FROM live.messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter';
     INSERT OR IGNORE INTO needed SELECT c.seq
         FROM (SELECT DISTINCT m.created_at AS at FROM needed n CROSS JOIN live.messages m ON m.seq = n.seq) p

@@ -36,6 +36,7 @@ impl Harness {
         let behind = self.accept(self.strict(2)?).await?.id;
         ensure_eq!(self.take(TARGET, 5).await?, [], "taken past a dead letter");
         ensure_eq!(self.key_list("a").await?, [dead, behind], "the list of the key");
+        ensure_eq!(self.consumers.late_acked().await?, [], "a dead letter among the late acks");
         Ok([dead, behind])
     }
 
@@ -60,6 +61,7 @@ impl Harness {
 
         ensure_eq!(self.ack_attempt(head, 1).await?, [AckOutcome::Delivered], "the late ack");
         ensure_eq!(self.ack_attempt(head, 1).await?, [AckOutcome::Repeated], "its repeat");
+        ensure_eq!(self.consumers.late_acked().await?, [head], "listed before anything waits");
         let behind = self.send_keyed(2, "a").await?;
         ensure_eq!(self.take(TARGET, 5).await?, [], "taken under the current lease");
         Ok([head, behind])
@@ -156,6 +158,21 @@ pub(super) async fn after_a_late_ack_the_key_waits_for_the_ack_of_the_holder(
     harness.ack_attempt(head, 2).await?;
 
     ensure_eq!(harness.take_one(TARGET).await?.message.id, behind, "the next head");
+    Ok(())
+}
+
+pub(super) async fn retention_keeps_a_message_whose_key_waits_for_its_holder(
+    harness: &Harness,
+) -> CaseResult {
+    harness.send_keyed(3, "other").await?;
+    harness.take_and_settle(SettleOutcome::Delivered).await?;
+    let [head, _] = harness.ack_late().await?;
+    harness.advance(LEASE / 2).await?;
+
+    let report = harness.store.sweep(&|_| true, Duration::from_millis(1), 10, harness.deadline()).await?;
+
+    ensure_eq!(report.pruned, 1, "pruned");
+    ensure_eq!(harness.get(head).await?.status, Status::Delivered, "the head");
     Ok(())
 }
 

@@ -193,6 +193,7 @@ pub fn cases() -> Vec<Case> {
         blocked_keys::a_strict_dead_letter_blocks_its_key_only_until_its_ttl,
         blocked_keys::one_correction_replaces_a_strict_dead_letter_in_a_full_backlog,
         blocked_keys::after_a_late_ack_the_key_waits_for_the_ack_of_the_holder,
+        blocked_keys::retention_keeps_a_message_whose_key_waits_for_its_holder,
         blocked_keys::after_a_late_ack_the_key_waits_no_longer_than_the_lease,
         blocked_keys::blocked_keys_are_listed_with_their_causes,
         fairness::many_do_not_hold_up_few,

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use hub_core::delivery::{Ack, ConsumerLease, LEASE_GRACE_PERIOD};
 use hub_core::id::MessageId;
-use hub_core::message::{BlockCause, Filter, Status};
+use hub_core::message::{Filter, Status};
 use hub_core::port::Consistency;
 
 use super::read_summaries;
@@ -47,22 +47,11 @@ pub(crate) async fn shorten_leases(hub: &Hub) -> Result<(), Problem> {
 
 /// Lets the ordering keys go on that wait for the holder of a delivered message.
 async fn unlock_late_acks(hub: &Hub, deadline: Instant) -> Result<(), Problem> {
-    let counts =
-        hub.store_call(deadline, hub.consumer_queue.blocked_key_counts()).await.map_err(read_problem)?;
+    let ids = hub.store_call(deadline, hub.consumer_queue.late_acked()).await.map_err(read_problem)?;
 
-    for count in counts.iter().filter(|count| count.keys > count.dead_letters) {
-        let keys = hub
-            .store_call(deadline, hub.consumer_queue.blocked_keys(&count.target, PAGE_SIZE))
-            .await
-            .map_err(read_problem)?;
-        let acks: Vec<Ack> = keys
-            .iter()
-            .filter(|key| key.cause == BlockCause::LateAck)
-            .map(|key| Ack::new(key.head))
-            .collect();
-        if !acks.is_empty() {
-            hub.store_call(deadline, hub.consumer_queue.ack(acks, deadline)).await?;
-        }
+    for page in ids.chunks(PAGE_SIZE as usize) {
+        let acks = page.iter().copied().map(Ack::new).collect();
+        hub.store_call(deadline, hub.consumer_queue.ack(acks, deadline)).await?;
     }
     Ok(())
 }

@@ -11,7 +11,8 @@ seen AS MATERIALIZED (
     ORDER BY m.id LIMIT $5
 ),
 old AS MATERIALIZED (
-    SELECT s.id FROM seen s WHERE s.is_old ORDER BY s.id LIMIT $2
+    -- A message that locks its key stays, because only its ack ends the lock early.
+    SELECT s.id FROM seen s WHERE s.is_old AND (SELECT l.id FROM key_locks l WHERE l.id = s.id) IS NULL ORDER BY s.id LIMIT $2
 ),
 gone AS (DELETE FROM messages m USING old o WHERE m.id = ANY (ARRAY[o.id]) RETURNING m.id),
 noted AS (DELETE FROM attempts a USING old o WHERE a.id = ANY (ARRAY[o.id]))

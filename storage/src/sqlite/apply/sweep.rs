@@ -24,9 +24,10 @@ static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
+/// A message that locks its key stays, because only its ack ends the lock early.
 const SELECT_PRUNABLE: &str = "SELECT m.seq AS seq, m.id AS id FROM messages m INDEXED BY messages_final \
      WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?1 \
-     ORDER BY m.processed_at, m.seq LIMIT +?2";
+     AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.processed_at, m.seq LIMIT +?2";
 
 const PRUNE_KEYS: &str = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT i.caller, i.key \
      FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?1 \
@@ -103,6 +104,9 @@ impl Applier<'_> {
     }
 
     async fn prune(&mut self, before: Timestamp, limit: u32) -> Result<usize, DbError> {
+        // This entry may have changed the locks that the query reads.
+        self.write_key_locks().await?;
+
         let rows = sqlx::query(SELECT_PRUNABLE)
             .bind(before.as_millis())
             .bind(limit)

@@ -1,6 +1,6 @@
 //! Finds the ordering keys that make no progress.
 
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{BlockedKey, BlockedKeyCount};
 use hub_core::time::Timestamp;
 
@@ -50,6 +50,14 @@ impl Reader {
             })
         };
         rows.iter().map(read).collect()
+    }
+
+    pub(in crate::sqlite) async fn late_acked(&self) -> Result<Vec<MessageId>, DbError> {
+        let rows = sqlx::query("SELECT id FROM key_locks WHERE attempt IS NOT NULL")
+            .fetch_all(&self.up_to_date_pool().await?)
+            .await
+            .map_err(DbError::sql("listing late acks"))?;
+        rows.iter().map(|row| column::message_id(row, "id")).collect()
     }
 
     pub(in crate::sqlite) async fn blocked_key_counts(

@@ -27,7 +27,8 @@ static SELECT_OLDEST: LazyLock<String> = LazyLock::new(|| {
         "SELECT m.seq AS seq, m.id AS id, m.created_at AS created_at, m.processed_at AS processed_at, m.extras AS extras, \
          {SIZE} + coalesce((SELECT sum(octet_length(a.response)) FROM attempts a WHERE a.id = m.id), 0) AS bytes \
          FROM messages m INDEXED BY messages_final WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') \
-         AND (m.processed_at, m.seq) > (?1, ?2) AND m.processed_at <= ?3 ORDER BY m.processed_at, m.seq LIMIT {MAX_BATCH_ROWS}"
+         AND (m.processed_at, m.seq) > (?1, ?2) AND m.processed_at <= ?3 AND m.id NOT IN (SELECT id FROM key_locks) \
+         ORDER BY m.processed_at, m.seq LIMIT {MAX_BATCH_ROWS}"
     )
 });
 

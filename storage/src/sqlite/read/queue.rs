@@ -22,7 +22,8 @@ const ANY_WORK: &str = "SELECT \
      OR EXISTS (SELECT 1 FROM deliveries d INDEXED BY deliveries_lease \
       WHERE d.owner IS NOT NULL AND d.lease_end <= ?1) \
      OR EXISTS (SELECT 1 FROM messages m INDEXED BY messages_final \
-      WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?2) \
+      WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at <= ?2 \
+      AND m.id NOT IN (SELECT id FROM key_locks)) \
      OR EXISTS (SELECT 1 FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?3) \
      OR EXISTS (SELECT 1 FROM held h INDEXED BY held_end WHERE h.expires_at IS NOT NULL AND h.expires_at <= ?1) \
      OR EXISTS (SELECT 1 FROM key_locks k WHERE k.expires_at <= ?1) AS has_work, \

@@ -163,6 +163,10 @@ impl ConsumerQueue for Store {
         Ok(ports.reader.blocked_keys(target, ports.clock.now(), limit).await?)
     }
 
+    async fn late_acked(&self) -> Result<Vec<MessageId>, StoreError> {
+        Ok(self.inner.ports.reader.late_acked().await?)
+    }
+
     async fn blocked_key_counts(&self) -> Result<Vec<BlockedKeyCount>, StoreError> {
         let ports = &self.inner.ports;
         Ok(ports.reader.blocked_key_counts(ports.clock.now()).await?)

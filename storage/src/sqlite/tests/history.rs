@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
 use hub_core::history::MIN_HISTORY;
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
@@ -96,13 +96,26 @@ impl Node {
         self.end(message, SettleOutcome::Delivered).await
     }
 
-    /// An open message, a held one and a dead letter.
-    async fn unfinished(&self) -> [MessageId; 3] {
+    /// A message whose first attempt has acked during the second.
+    async fn ack_late(&self) -> MessageId {
+        let message = NewMessage { ordering_key: Some("a".into()), ..self.message("late") };
+        let take = Take { target: message.target.clone(), count: 1, max_bytes: u64::MAX, lease: HOUR };
+        let id = self.end(message, SettleOutcome::RetryAt { at: self.clock.now(), counted: true }).await;
+        self.store.take(take, self.deadline()).await.unwrap();
+
+        self.store.ack(vec![Ack { attempt: Some(1), ..Ack::new(id) }], self.deadline()).await.unwrap();
+        assert_eq!(self.store.late_acked().await.unwrap(), [id]);
+        id
+    }
+
+    /// An open message, a held one, a dead letter, and one that still locks its key.
+    async fn unfinished(&self) -> [MessageId; 4] {
         let hold = Some(HoldKind::Sender { path: "/check".into(), check_at: self.clock.now() });
         [
             self.accept(self.message("open")).await.id,
             self.accept(NewMessage { hold, ..self.message("held") }).await.id,
             self.end(self.message("dead"), SettleOutcome::Dead(DeadReason::Rejected)).await,
+            self.ack_late().await,
         ]
     }
 
@@ -216,7 +229,7 @@ async fn keys_expire_by_the_retention_in_the_log_also_after_a_restart() {
 async fn a_backup_without_history_keeps_what_anything_needs() {
     let node = Node::new().await;
     node.store.set_key_retention(HOUR, node.deadline()).await.unwrap();
-    let [publication, held, dead] = node.unfinished().await;
+    let [publication, held, dead, late] = node.unfinished().await;
     let copy = node.deliver(node.copy(publication, "subscriber")).await;
     let referenced = node.deliver(node.message("step")).await;
     let old = node.deliver(node.keyed()).await;
@@ -231,7 +244,7 @@ async fn a_backup_without_history_keeps_what_anything_needs() {
     super::close(machine).await;
 
     let restored = Node::open(folder, node.clock.clone()).await;
-    for id in [publication, held, dead, copy, referenced, recent] {
+    for id in [publication, held, dead, late, copy, referenced, recent] {
         assert_eq!(restored.reader.record(id).await.unwrap(), node.reader.record(id).await.unwrap());
     }
     assert!(!restored.has(old).await);
