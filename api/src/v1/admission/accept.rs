@@ -110,6 +110,7 @@ async fn status(
 }
 
 fn deleted(id: MessageId) -> Problem {
-    let detail = "the first message with this Idempotency-Key has ended, and its record was deleted: to send it again, use a new key";
+    let detail = "the first message with this Idempotency-Key has ended, and its record was deleted. It may have been \
+                  delivered: use a new key only if your own transaction did not commit";
     Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id)
 }

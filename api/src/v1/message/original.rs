@@ -6,7 +6,7 @@ use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Message, NewMessage};
-use hub_core::port::Consistency;
+use hub_core::port::{Consistency, KeyUse};
 
 use super::no_message;
 use crate::extract::{Caller, Params};
@@ -46,7 +46,14 @@ impl OriginalMessage {
         let (Self::Resent(id) | Self::Replaced(id)) = self;
         let found = hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline)).await;
         let found = found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message));
-        let record = found.ok_or_else(|| no_message().message_id(id))?;
+        let Some(record) = found else {
+            // The key of an earlier request can outlive the original.
+            let repeats = hub
+                .store_call(deadline, hub.store.find_repeats(message.idempotency.as_slice(), deadline))
+                .await;
+            let is_repeat = repeats.map_err(read_problem)? == [KeyUse::SameBody];
+            return if is_repeat { Ok(()) } else { Err(no_message().message_id(id)) };
+        };
         let original = &record.message;
 
         check_successor(original, message)?;

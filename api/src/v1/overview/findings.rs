@@ -223,8 +223,9 @@ fn quorum_finding(inputs: &Inputs<'_>, own: &[Trouble]) -> Option<Finding> {
     let is_explained = troubles.any(|trouble| trouble.check == Check::RAFT_CERTIFICATE);
     let (severity, explanation) = match (nodes.as_slice(), voters.len()) {
         (_, 3..) if inputs.is_fragile && !is_explained => {
-            let explanation = "a node has stopped answering, and the cluster cannot lose another one";
-            (Severity::Critical, explanation.to_owned())
+            let is_catching_up = inputs.cluster.groups().any(|(_, group)| !group.catching_up.is_empty());
+            let cause = if is_catching_up { "is still catching up" } else { "has stopped answering" };
+            (Severity::Critical, format!("a node {cause}, and the cluster cannot lose another one"))
         }
         (_, 2) => {
             let explanation =

@@ -249,7 +249,7 @@ async fn keep_mode_and_ordering(hub: &Hub, parsed: &mut ParsedRegistration) -> R
     };
     let keeps_mode = !explicit.mode && registration.instances.is_empty();
 
-    let state = hub.read_control(keeps_mode, hub.deadline()).await?;
+    let state = hub.read_control(keeps_mode || !explicit.ordering, hub.deadline()).await?;
     let Some(old) = state.services.get(&registration.name) else { return Ok(()) };
     if keeps_mode && old.delivery.mode == DeliveryMode::Pull {
         registration.delivery.mode = DeliveryMode::Pull;
