@@ -71,6 +71,7 @@ struct ProblemExtensions {
     scope: Option<Scope>,
     violated_policies: Vec<&'static str>,
     bound: Option<&'static str>,
+    saga_open: Option<bool>,
     transaction: Option<TransactionId>,
     transaction_status: Option<Status>,
     votes: Vec<BranchVote>,
@@ -132,6 +133,9 @@ pub struct Body<'a> {
     #[serde(rename = "violated-policies", skip_serializing_if = "<[&str]>::is_empty")]
     #[schema(required = false, value_type = Vec<String>, example = json!(["caller"]))]
     violated_policies: &'a [&'static str],
+    /// For a saga that is not shown: whether one with this id is open. Until it is not, a participant must keep its records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    saga_open: Option<bool>,
     /// Which bound of the target's backlog is reached: `count`, `bytes` or `age`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "count")]
@@ -329,6 +333,13 @@ impl Problem {
         self
     }
 
+    /// Says whether the saga is open, if that is known.
+    #[must_use]
+    pub fn saga_open(mut self, is_open: Option<bool>) -> Self {
+        self.extensions().saga_open = is_open;
+        self
+    }
+
     /// Adds the name of an exceeded limit.
     #[must_use]
     pub fn violated_policy(mut self, name: &'static str) -> Self {
@@ -387,6 +398,7 @@ impl Problem {
             message_status: parts.and_then(|parts| parts.message_status),
             results: parts.and_then(|parts| parts.results.as_deref()),
             violated_policies: parts.map_or(&[], |parts| &parts.violated_policies),
+            saga_open: parts.and_then(|parts| parts.saga_open),
             bound: parts.and_then(|parts| parts.bound),
             transaction_id: parts.and_then(|parts| parts.transaction),
             transaction_status: parts.and_then(|parts| parts.transaction_status),

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use hub_core::error::code;
 use message_hub_client::Problem;
+use serde::Deserialize;
+use serde_json::Value;
 
 /// Maximum number of messages in a request: the default limit of the hub.
 pub(crate) const MAX_BATCH_SIZE: usize = 1_000;
@@ -16,6 +18,12 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The backoff before another try if the hub does not name one.
 pub(crate) const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize)]
+pub(crate) struct BatchResponse {
+    /// For each message its id, or its problem.
+    pub(crate) results: Vec<Value>,
+}
 
 /// Whether the hub has accepted the message's key earlier, with other bytes.
 pub(crate) fn is_key_reused(problem: &Problem) -> bool {
@@ -34,4 +42,14 @@ pub(crate) fn may_accept_smaller(problem: &Problem) -> bool {
 
 pub(crate) fn backoff_for(problem: &Problem) -> Duration {
     problem.retry_after_ms.map_or(DEFAULT_BACKOFF, Duration::from_millis).min(STALL_TIMEOUT)
+}
+
+pub(crate) fn is_batch_refusal(problem: &Problem) -> bool {
+    problem.code == code::BATCH_REFUSED.to_string()
+}
+
+/// The problem of each of the `count` messages, if an atomic batch was refused because of some of them.
+pub(crate) fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Value>> {
+    let results = problem.raw.as_ref()?.get("results")?.as_array()?;
+    (is_batch_refusal(problem) && results.len() == count).then(|| results.clone())
 }

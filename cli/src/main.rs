@@ -38,6 +38,7 @@ mod pages;
 mod participant;
 mod queues;
 mod recover;
+mod relay;
 mod sagas;
 mod schedules;
 mod serve;
@@ -84,6 +85,8 @@ enum Command {
     Messages(messages::Args),
     /// Show, replay or discard messages that could not be delivered.
     DeadLetters(dead_letters::Args),
+    /// Send the rows of an application's outbox table, from PostgreSQL or SQLite.
+    Relay(relay::Args),
     /// Register services, and see how they are.
     Services(services::Args),
     /// Create topics, and subscribe services to them.
@@ -179,6 +182,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Overview(args) => block_on(overview::run(args)),
         Command::Messages(args) => block_on(messages::run(args)),
         Command::DeadLetters(args) => block_on(dead_letters::run(args)),
+        Command::Relay(args) => block_on(relay::run(args)),
         Command::Services(args) => block_on(services::run(args)),
         Command::Topics(args) => block_on(topics::run(args)),
         Command::Schedules(args) => block_on(schedules::run(args)),

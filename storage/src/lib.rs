@@ -4,6 +4,7 @@ pub mod copy;
 mod fair_queue;
 mod listing;
 pub mod memory;
+pub mod outgoing;
 pub mod postgres;
 mod projection_json;
 pub mod rabbitmq;

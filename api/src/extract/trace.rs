@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use hub_core::access::Principal;
 use hub_core::port::{IdSource, Span, SpanKind, Tracer};
 use hub_core::trace::{TraceContext, from_request_headers};
+use percent_encoding::percent_decode;
 
 use crate::problem::Problem;
 
@@ -16,6 +17,7 @@ pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id"
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+const CORRELATION_ID: HeaderName = HeaderName::from_static("hub-correlation-id");
 
 /// The longest request id that is echoed.
 const MAX_REQUEST_ID_LEN: usize = 128;
@@ -28,6 +30,8 @@ pub(crate) struct Trace {
     /// The [trace context](hub_core::trace) for work that results from the request: the sender's, or that of the request's
     /// span here.
     pub(crate) parent: Option<Arc<str>>,
+    /// For the messages of the request that have none of their own.
+    pub(crate) correlation_id: Option<Arc<str>>,
     /// The request's span, if it is traced.
     pub(crate) span: Option<Arc<dyn Span>>,
     /// The `X-Request-Id` of the response: the sender's, or the trace id.
@@ -54,7 +58,13 @@ impl Trace {
         };
         let given = headers.get(REQUEST_ID).filter(|value| is_valid_request_id(value)).cloned();
         let echo = given.or_else(|| HeaderValue::from_str(&id).ok());
-        Self { id, parent, span, request_id: echo.unwrap_or_else(|| HeaderValue::from_static("")) }
+        Self {
+            id,
+            parent,
+            correlation_id: incoming_correlation_id(headers),
+            span,
+            request_id: echo.unwrap_or_else(|| HeaderValue::from_static("")),
+        }
     }
 
     /// Records the response in the span. A refusal does not count as a failure of the hub.
@@ -76,6 +86,10 @@ fn incoming_context(headers: &HeaderMap) -> Option<Arc<str>> {
     let lines: Result<Vec<_>, _> = headers.get_all(TRACESTATE).iter().map(HeaderValue::to_str).collect();
     let state = lines.ok().map(|lines| lines.join(","));
     from_request_headers(parent, state.as_deref())
+}
+
+fn incoming_correlation_id(headers: &HeaderMap) -> Option<Arc<str>> {
+    percent_decode(headers.get(CORRELATION_ID)?.as_bytes()).decode_utf8().ok().map(Arc::from)
 }
 
 fn is_valid_request_id(value: &HeaderValue) -> bool {

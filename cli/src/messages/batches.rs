@@ -6,10 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use hub_core::error::code;
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, Error, Problem, push_query, source};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -17,8 +15,8 @@ use tokio::sync::mpsc;
 use super::feed::{self, FeedItem};
 use super::prepare::{MessagePreparer, PreparedMessage, TargetKey};
 use crate::batch_policy::{
-    DEFAULT_BACKOFF, MAX_BATCH_BYTES, MAX_BATCH_SIZE, STALL_TIMEOUT, backoff_for, is_key_reused,
-    is_transient, may_accept_smaller,
+    BatchResponse, DEFAULT_BACKOFF, MAX_BATCH_BYTES, MAX_BATCH_SIZE, STALL_TIMEOUT, atomic_results,
+    backoff_for, is_batch_refusal, is_key_reused, is_transient, may_accept_smaller,
 };
 use crate::{Exit, Failure, Output, arg_parsers, output};
 
@@ -51,12 +49,6 @@ enum LegacyKeys {
     InUse,
 }
 
-#[derive(Deserialize)]
-struct BatchResponse {
-    /// For each message its id, or its problem.
-    results: Vec<Value>,
-}
-
 /// The results so far.
 #[derive(Default)]
 struct Totals {
@@ -81,6 +73,8 @@ struct BatchSender {
     queue: VecDeque<Item>,
     /// The number of the first message of each ordering key that the hub has refused.
     refused_keys: HashMap<TargetKey, u64>,
+    /// The number of the first message that could not be read. It may have any key.
+    first_unreadable: Option<u64>,
     /// The most messages that the hub takes in a request, as far as is known.
     max_batch_size: usize,
     /// The most to send next: fewer while a rate limit applies.
@@ -127,6 +121,7 @@ pub(super) async fn run(
         last_number: 0,
         queue: VecDeque::new(),
         refused_keys: HashMap::new(),
+        first_unreadable: None,
         max_batch_size: MAX_BATCH_SIZE,
         batch_size: MAX_BATCH_SIZE,
         totals: Totals::default(),
@@ -226,7 +221,10 @@ impl BatchSender {
                                 message,
                             });
                         }
-                        Err(cause) => self.record_rejected(line, &cause, json!({ "detail": cause }))?,
+                        Err(cause) => {
+                            self.first_unreadable.get_or_insert(self.last_number);
+                            self.record_rejected(line, &cause, json!({ "detail": cause }))?;
+                        }
                     }
                 }
                 Ok(Some(Err(failure))) => self.read_failure = Some(failure),
@@ -407,20 +405,32 @@ impl BatchSender {
 
     /// Takes the messages out of the queue that would overtake a refused one of their ordering key.
     fn refuse_successors(&mut self) -> Result<(), Failure> {
-        if self.refused_keys.is_empty() {
+        if self.refused_keys.is_empty() && self.first_unreadable.is_none() {
             return Ok(());
         }
 
         for item in std::mem::take(&mut self.queue) {
-            match item.message.target_key().and_then(|key| self.refused_keys.get(&key)) {
-                Some(&refused) if refused < item.number => {
-                    let cause = "not sent, because an earlier message of its ordering key was refused: correct or remove that";
-                    self.record_rejected(item.line, cause, json!({ "detail": cause }))?;
-                }
-                _ => self.queue.push_back(item),
+            match self.obstacle(&item) {
+                Some(cause) => self.record_rejected(item.line, cause, json!({ "detail": cause }))?,
+                None => self.queue.push_back(item),
             }
         }
         Ok(())
+    }
+
+    fn obstacle(&self, item: &Item) -> Option<&'static str> {
+        let key = item.message.target_key()?;
+        if self.refused_keys.get(&key).is_some_and(|&refused| refused < item.number) {
+            Some(
+                "not sent, because an earlier message of its ordering key was refused: correct or remove that",
+            )
+        } else if self.first_unreadable.is_some_and(|unreadable| unreadable < item.number) {
+            Some(
+                "not sent, because an earlier line cannot be read, and may have the same ordering key: correct or remove that",
+            )
+        } else {
+            None
+        }
     }
 
     fn record_rejected(&mut self, line: u64, cause: &str, problem: Value) -> Result<(), Failure> {
@@ -465,14 +475,4 @@ impl Totals {
         let Self { sent, repeated, refused, .. } = self;
         format!("{sent} sent, {repeated} sent before, {refused} refused")
     }
-}
-
-fn is_batch_refusal(problem: &Problem) -> bool {
-    problem.code == code::BATCH_REFUSED.to_string()
-}
-
-/// The problem of each of the `count` messages, if an atomic batch was refused because of some of them.
-fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Value>> {
-    let results = problem.raw.as_ref()?.get("results")?.as_array()?;
-    (is_batch_refusal(problem) && results.len() == count).then(|| results.clone())
 }

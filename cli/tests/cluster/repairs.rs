@@ -101,6 +101,27 @@ async fn a_corrected_file_keeps_the_order_of_its_keys() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_message_with_a_key_passes_a_line_that_cannot_be_read() -> anyhow::Result<()> {
+    let mut ledger = StrictService::start().await?;
+    let file = format!(
+        "{}\n{{broken}}\n{}\n{}\n",
+        update(0, "priority", 1),
+        update(2, "priority", 1),
+        update(3, "ordering_key", Value::Null)
+    );
+    std::fs::write(ledger.folder.path().join("updates.jsonl"), file)?;
+
+    assert!(ledger.run("messages send --file DIR/updates.jsonl").await.is_err());
+
+    let page = ledger.get("messages?target_service=ledger").await?;
+    let contents: Vec<_> =
+        page["items"].as_array().context("no items")?.iter().map(|item| &item["content"]).collect();
+    assert_eq!(contents, [3, 0]);
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_correction_that_cannot_take_the_place_of_its_original_is_refused() -> anyhow::Result<()> {
     let mut ledger = StrictService::start().await?;
 
@@ -119,6 +140,21 @@ async fn a_correction_that_cannot_take_the_place_of_its_original_is_refused() ->
     let keyed = update(1, "idempotency_key", "one");
     let dead = ledger.dead_head(keyed.clone()).await?;
     ledger.post(409, &format!("messages?replaces={dead}"), keyed).await?;
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_correction_gets_its_first_id_without_the_original() -> anyhow::Result<()> {
+    let mut ledger = StrictService::start().await?;
+    let dead = ledger.dead_head(update(0, "priority", 1)).await?;
+    let first =
+        ledger.post(202, &format!("messages?replaces={dead}"), update(1, "idempotency_key", "fix")).await?;
+
+    let deleted = "messages?replaces=019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10";
+    assert_eq!(ledger.post(202, deleted, update(1, "idempotency_key", "fix")).await?["id"], first["id"]);
+    ledger.post(404, deleted, update(1, "idempotency_key", "new")).await?;
+    ledger.post(404, deleted, update(1, "priority", 1)).await?;
     ledger.node.stop().await;
     Ok(())
 }

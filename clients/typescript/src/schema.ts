@@ -255,6 +255,8 @@ export interface components {
      *     }
      */
     BatchInput: {
+      /** @description One for each message, in the same order. */
+      contexts?: components["schemas"]["MessageContext"][] | null;
       /** @description The messages; by default at most 1,000 and 16 MiB. */
       messages: components["schemas"]["MessageInput"][];
     };
@@ -1877,6 +1879,20 @@ export interface components {
     MaintenanceInput: {
       /** @description True: no deliveries, whatever the checks say. */
       maintenance: boolean;
+    };
+    /**
+     * @description What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat
+     *     may have another trace and correlation id; invalid ones are ignored.
+     */
+    MessageContext: {
+      /** @description Becomes `metadata.correlation_id`, unless the message brings its own. */
+      correlation_id?: string | null;
+      /** @description The idempotency key, unless the message brings its own. */
+      idempotency_key?: string | null;
+      /** @description The sender's trace (W3C). */
+      traceparent?: string | null;
+      /** @description The state of that trace. */
+      tracestate?: string | null;
     };
     /** @description How many messages there are, from counters that may lag slightly. */
     MessageCounts: {

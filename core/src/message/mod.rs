@@ -2,6 +2,7 @@
 
 mod aging;
 mod blocked_key;
+mod correlation;
 mod dead_letter_budget;
 mod dead_letter_group;
 mod derived_id;
@@ -26,7 +27,7 @@ pub use draft::{Draft, is_ordering_key};
 pub use extras::{Extras, SagaExtras};
 pub use fair_queue::{FairQueue, QueueStats};
 pub use filter::{Cursor, Filter, ListOrder, MAX_PAGE_BYTES, Page};
-pub use hub_types::message_input::{CheckInput, MessageInput};
+pub use hub_types::message_input::{CheckInput, MessageContext, MessageInput};
 pub use new_message::{Fingerprint, HoldKind, IdempotencyKey, Limits, NewMessage, Priority};
 pub use record::{Attempt, ClaimHolder, Message, Record};
 pub use reply::{MAX_REPLY_BYTES, reply_text};

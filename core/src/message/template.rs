@@ -1,12 +1,11 @@
 //! A message that the hub sends later on a caller's behalf, for a saga or a schedule.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
 
+use super::correlation::with_correlation_id;
 use super::{Extras, NewMessage, Priority, late_due_time};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
@@ -115,7 +114,8 @@ impl Template {
         let (correlation_id, metadata) = match &self.correlation_id {
             Some(own) => (Arc::clone(own), self.metadata.clone()),
             None => {
-                (correlation_id.into(), self.metadata_with(correlation_id).or_else(|| self.metadata.clone()))
+                let metadata = with_correlation_id(self.metadata.as_deref(), correlation_id, usize::MAX);
+                (correlation_id.into(), metadata.or_else(|| self.metadata.clone()))
             }
         };
         NewMessage {
@@ -138,13 +138,5 @@ impl Template {
             ordering_key: self.ordering_key.clone(),
             extras: Some(Arc::new(extras)),
         }
-    }
-
-    /// `None` only if the metadata is no object, which its check rules out.
-    fn metadata_with(&self, correlation_id: &str) -> Option<Arc<str>> {
-        let mut entries: BTreeMap<String, Box<RawValue>> =
-            serde_json::from_str(self.metadata.as_deref().unwrap_or("{}")).ok()?;
-        entries.insert("correlation_id".to_owned(), to_raw_value(correlation_id).ok()?);
-        serde_json::to_string(&entries).ok().map(Arc::from)
     }
 }

@@ -13,3 +13,6 @@ pub use record::{
     SkipReason,
 };
 pub use timetable::{Due, MAX_INTERVAL_S, MISFIRE_THRESHOLD, Timetable, Timing};
+
+/// With the name of a schedule, the default correlation id of its runs.
+pub(crate) const CORRELATION_PREFIX: &str = "schedule:";

@@ -304,5 +304,5 @@ impl Firing {
 }
 
 fn correlation_id(schedule: &ScheduleName) -> String {
-    format!("schedule:{schedule}")
+    format!("{}{schedule}", super::CORRELATION_PREFIX)
 }

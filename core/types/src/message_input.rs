@@ -12,6 +12,23 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+/// What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat
+/// may have another trace and correlation id; invalid ones are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct MessageContext {
+    /// The idempotency key, unless the message brings its own.
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
+    pub idempotency_key: Option<String>,
+    /// The sender's trace (W3C).
+    pub traceparent: Option<String>,
+    /// The state of that trace.
+    pub tracestate: Option<String>,
+    /// Becomes `metadata.correlation_id`, unless the message brings its own.
+    pub correlation_id: Option<String>,
+}
+
 /// A message to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

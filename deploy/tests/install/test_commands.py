@@ -17,7 +17,17 @@ import pytest
 from support import ROOT, await_true, run
 
 # Their commands need servers, tools or time that other tests give them.
-ELSEWHERE = {"install", "kubernetes", "moving", "proxy", "stores", "tracing", "performance", "start"}
+ELSEWHERE = {
+    "install",
+    "kubernetes",
+    "moving",
+    "outbox",
+    "performance",
+    "proxy",
+    "start",
+    "stores",
+    "tracing",
+}
 PAGES = sorted(
     path.stem
     for path in (ROOT / "docs").glob("*.md")

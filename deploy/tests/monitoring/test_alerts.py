@@ -25,7 +25,7 @@ def test_files_are_sound() -> None:
 
 
 def test_each_alert_fires_when_it_should() -> None:
-    content, said = promtool("test", "rules", str(HERE / "alerts.test.yml"))
+    content, said = promtool("test", "rules", *map(str, HERE.glob("*alerts.test.yml")))
     assert content, said
 
 

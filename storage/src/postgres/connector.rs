@@ -14,7 +14,7 @@ use super::setup::SetupError;
 /// `pg_hba.conf` admits no such connection.
 const NOT_ADMITTED_CODE: &str = "28000";
 
-pub(super) struct Connector {
+pub(crate) struct Connector {
     url: DatabaseUrl,
     application_name: &'static str,
     /// The host to try first, so that a dead one delays only the first connection.
@@ -22,12 +22,12 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    pub(super) fn new(url: &SecretString) -> Result<Self, SetupError> {
+    pub(crate) fn new(url: &SecretString) -> Result<Self, SetupError> {
         let url = DatabaseUrl::parse(url.expose_secret()).map_err(SetupError::Url)?;
         Ok(Self { url, application_name: "message-hub", first_host: AtomicUsize::new(0) })
     }
 
-    pub(super) fn with_application_name(self, application_name: &'static str) -> Self {
+    pub(crate) fn with_application_name(self, application_name: &'static str) -> Self {
         Self { application_name, ..self }
     }
 

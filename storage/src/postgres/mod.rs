@@ -17,7 +17,7 @@ mod certificates;
 mod claim;
 mod clock_offset;
 mod commands;
-mod connector;
+pub(crate) mod connector;
 mod consumers;
 mod database_url;
 mod dead_letter_groups;

@@ -139,7 +139,7 @@ pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<PreparedDa
 }
 
 /// Connects, and hands the connection to `work`. Both must end before `deadline`.
-pub(super) async fn with_connection<T>(
+pub(crate) async fn with_connection<T>(
     connector: &Connector,
     deadline: Instant,
     work: impl AsyncFnOnce(PgConnection) -> Result<T, SetupError>,

@@ -8,10 +8,11 @@ use hub_core::control;
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
-use hub_core::message::{Draft, IdempotencyKey, NewMessage};
+use hub_core::message::{Draft, IdempotencyKey, MessageContext, NewMessage};
 use hub_core::port::{AcceptRefusal, KeyUse, ReadError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
+use hub_core::trace::from_request_headers;
 use hub_core::transaction::TransactionId;
 
 use super::attach::{bind_to_transaction, scope_key_to_transaction};
@@ -144,16 +145,16 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Parses and checks one message. `key` is its idempotency key, unless it brings its own.
+    /// Parses and checks one message.
     pub(crate) async fn admit(
         &self,
         text: &str,
-        key: Option<String>,
+        context: MessageContext,
         cache: &mut LookupCache,
     ) -> AdmissionResult {
         match Draft::parse(text) {
             Ok(draft) => {
-                self.admit_draft(draft, text, key, cache).await.unwrap_or_else(AdmissionResult::Rejected)
+                self.admit_draft(draft, text, context, cache).await.unwrap_or_else(AdmissionResult::Rejected)
             }
             Err(error) => AdmissionResult::Rejected(not_json(text, error)),
         }
@@ -164,7 +165,7 @@ impl<'a> Admission<'a> {
         &self,
         mut draft: Draft,
         text: &str,
-        key: Option<String>,
+        context: MessageContext,
         cache: &mut LookupCache,
     ) -> Result<AdmissionResult, Problem> {
         // Check the fields, and that the caller may send as this sender.
@@ -173,7 +174,7 @@ impl<'a> Admission<'a> {
             prepare_wait(&mut draft, self.scope);
         }
         let is_publication = draft.input.topic.is_some();
-        let key = draft.input.idempotency_key.clone().or(key);
+        let key = draft.input.idempotency_key.clone().or(context.idempotency_key);
         let options = self.hub.options.get();
         let entry = (self.hub.ids.message_id(self.now), self.now, options.max_age);
         let (mut message, expired) = draft
@@ -190,6 +191,11 @@ impl<'a> Admission<'a> {
                     Formats::V0_3.upgrade_required_message(),
                 )]));
             }
+        }
+
+        // Subscriptions can filter by the correlation id.
+        if let Some(id) = context.correlation_id.as_deref().or(self.trace.correlation_id.as_deref()) {
+            message.inherit_correlation_id(id, &options.limits);
         }
 
         // Check what may have changed since an earlier request: the time and the registry. Only a message with a key can be a
@@ -224,7 +230,10 @@ impl<'a> Admission<'a> {
         }
 
         // Add what the request knows about the message.
-        message.traceparent = self.trace.parent.clone();
+        let own_trace = context
+            .traceparent
+            .and_then(|parent| from_request_headers(&parent, context.tracestate.as_deref()));
+        message.traceparent = own_trace.or_else(|| self.trace.parent.clone());
         message.idempotency = key.map(|key| IdempotencyKey {
             caller: self.caller.0.subject.clone(),
             key,
@@ -253,18 +262,22 @@ impl<'a> Admission<'a> {
     }
 
     /// Admits several messages, and asks the store about all possible repeats in one call. The message at index `i` has the key
-    /// `{key}#{i}`, unless it brings its own.
+    /// `{key}#{i}`, unless it or its context brings one. `contexts` may be empty.
     pub(crate) async fn admit_all(
         &self,
         texts: &[&str],
+        contexts: &[MessageContext],
         key: Option<&str>,
     ) -> Vec<Result<NewMessage, Problem>> {
         let mut cache = LookupCache::new(self.hub);
         let mut results = Vec::with_capacity(texts.len());
         let mut candidate_keys = Vec::new();
         for (index, text) in texts.iter().enumerate() {
-            let key = key.map(|key| format!("{key}#{index}"));
-            let result = self.admit(text, key, &mut cache).await;
+            let mut context = contexts.get(index).cloned().unwrap_or_default();
+            context.idempotency_key =
+                context.idempotency_key.or_else(|| key.map(|key| format!("{key}#{index}")));
+
+            let result = self.admit(text, context, &mut cache).await;
             if let AdmissionResult::PossibleRepeat(candidate) = &result {
                 candidate_keys.push(candidate.key.clone());
             }

@@ -2,7 +2,7 @@
 
 use hub_core::error::{FieldError, code};
 use hub_core::json::pointer;
-use hub_core::message::{Draft, MessageInput, Template};
+use hub_core::message::{Draft, MessageContext, MessageInput, Template};
 use serde_json::value::RawValue;
 
 use super::admit::not_json;
@@ -31,7 +31,7 @@ impl Admission<'_> {
         if let Some(target) = draft.input.target_service.as_deref().filter(|_| self.allow_unregistered) {
             cache.forget_service(target);
         }
-        let mut errors = match self.admit_draft(draft, text, None, &mut cache).await {
+        let mut errors = match self.admit_draft(draft, text, MessageContext::default(), &mut cache).await {
             Ok(AdmissionResult::New(message)) => return Ok(Ok(message.into())),
             Ok(AdmissionResult::Rejected(problem)) | Err(problem) => problem.into_fields("")?,
             // Only a message with a key can be a repeat.

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{FieldError, code};
-use hub_core::message::{Draft, MessageInput, NewMessage};
+use hub_core::message::{Draft, MessageContext, MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, StoreError};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -41,6 +41,10 @@ pub struct BatchInput {
     /// The messages; by default at most 1,000 and 16 MiB.
     #[schema(max_items = 1000)]
     pub messages: Vec<MessageInput>,
+    /// One for each message, in the same order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 1000)]
+    pub contexts: Option<Vec<MessageContext>>,
 }
 
 /// Send several messages
@@ -61,6 +65,7 @@ pub struct BatchInput {
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets; they wait until the target registers."),
         ("hold" = Option<bool>, Query, description = "Hold each message until its sender confirms or discards it. Each needs `check`."),
         ("dry_run" = Option<bool>, Query, description = "Check the messages, but store nothing. If the hub would refuse any, the answer is 422 with `results`. They count under the rate limits."),
+        ("Hub-Correlation-Id" = Option<String>, Header, description = "Percent-encoded. Becomes `metadata.correlation_id` of each message that has none."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body(
@@ -111,9 +116,9 @@ pub(super) async fn send_batch(
     let max_body_bytes = if atomic { options.max_atomic_bytes } else { options.max_batch_bytes };
     let body = read_body(&hub, &headers, body, max_body_bytes, true).await?;
     let text = json::text(&body.bytes)?;
-    let items = match body.media {
+    let (items, contexts) = match body.media {
         MediaType::Json => split_json(text, options.max_batch_messages)?,
-        MediaType::Ndjson => split_lines(text, options.max_batch_messages)?,
+        MediaType::Ndjson => (split_lines(text, options.max_batch_messages)?, Vec::new()),
     };
 
     if !atomic && items.iter().any(|item| has_ordering_key(item)) {
@@ -140,7 +145,7 @@ pub(super) async fn send_batch(
         now: hub.clock.now(),
         deadline,
     };
-    let mut admitted = admission.admit_all(&items, key.as_deref()).await;
+    let mut admitted = admission.admit_all(&items, &contexts, key.as_deref()).await;
     if atomic {
         if admitted.iter().any(Result::is_err) {
             return Err(rejected_batch(&hub, &admitted));

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::MessageId;
-use hub_core::message::{MessageInput, NewMessage};
+use hub_core::message::{MessageContext, MessageInput, NewMessage};
 use hub_core::port::{AcceptMode, Consistency, StoreError};
 use hub_types::message::MessageOutcomeView;
 use serde::Serialize;
@@ -58,6 +58,7 @@ const BODY_SLACK: usize = 64 << 10;
         ("replaces" = Option<String>, Query, description = "A dead letter that this message corrects. It is discarded in the same write, and if it blocks its ordering key, this message takes its place. Implies `resends`.", format = "uuid"),
         ("resends" = Option<String>, Query, description = "The original of this message, with the same sender, target and ordering key. This message gets its `schedule`.", format = "uuid"),
         ("dry_run" = Option<bool>, Query, description = "Check the message, but store nothing. It counts under the rate limits."),
+        ("Hub-Correlation-Id" = Option<String>, Header, description = "Percent-encoded. Becomes `metadata.correlation_id` of each message that has none."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body = MessageInput,
@@ -102,7 +103,7 @@ pub(super) async fn send(
     let is_dry_run = params.flag("dry_run");
     let original = OriginalMessage::from_params(&mut params);
     params.finish()?;
-    let key = idempotency_key(&headers)?;
+    let context = MessageContext { idempotency_key: idempotency_key(&headers)?, ..MessageContext::default() };
     let options = hub.options.get();
     let limits = &options.limits;
     let max_body_bytes = limits.max_content_bytes + limits.max_metadata_bytes + BODY_SLACK;
@@ -121,7 +122,7 @@ pub(super) async fn send(
         now: hub.clock.now(),
         deadline,
     };
-    let admitted = match admission.admit(text, key, &mut LookupCache::new(&hub)).await {
+    let admitted = match admission.admit(text, context, &mut LookupCache::new(&hub)).await {
         AdmissionResult::New(message) => Ok(message),
         AdmissionResult::Rejected(problem) => Err(problem),
         AdmissionResult::PossibleRepeat(candidate) => admission.require_repeat(candidate).await,

@@ -30,7 +30,7 @@ pub(super) struct FoundSaga {
 }
 
 impl FoundSaga {
-    /// The saga with the id in a path. For those who may not see it, it does not exist.
+    /// The saga with the id in a path. Those who may not see it learn only whether it is open.
     pub(super) async fn by_id(
         hub: &Hub,
         caller: &Caller,
@@ -48,7 +48,12 @@ impl FoundSaga {
                 .map_err(read_problem)?
                 .map(Arc::new),
         };
-        let saga = saga.filter(|saga| is_visible(caller, saga)).ok_or(Refused::Missing)?;
+
+        let Some(saga) = saga.filter(|saga| is_visible(caller, saga)) else {
+            let is_open =
+                (consistency == Consistency::Linearizable).then(|| state.sagas.open().contains_key(&id));
+            return Err(Problem::from(Refused::Missing).saga_open(is_open));
+        };
         Ok(Self { saga, revision: state.revision, consistency })
     }
 

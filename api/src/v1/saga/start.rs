@@ -41,6 +41,7 @@ use crate::v1::transaction_lookup::SCOPES;
     tag = "sagas",
     params(
         ("wait" = Option<u32>, Query, description = "Seconds to wait until the saga has ended, or is stuck.", minimum = 0, maximum = 60),
+        ("Hub-Correlation-Id" = Option<String>, Header, description = "Percent-encoded. Becomes `metadata.correlation_id` of each message that has none."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body = SagaInput,

@@ -70,6 +70,9 @@ pub(super) async fn put(
     hub.require_formats_for_call(Formats::V0_3).await?;
     let state = hub.read_control(true, hub.deadline()).await?;
     let old = state.schedule_to_change(&name, only_sender(caller)?)?;
+
+    // A schedule outlives the work that has set it.
+    let trace = Trace { correlation_id: None, ..trace };
     let admission = Admission { allow_unregistered, ..Admission::immediate(&hub, caller, &trace) };
     // An operator who changes a schedule does not take it from its service.
     let definition = input.admit(&admission, old.map(|old| &old.definition.message.sender)).await?;

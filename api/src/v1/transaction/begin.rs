@@ -43,6 +43,7 @@ use crate::v1::transaction_lookup::{FoundTransaction, SCOPES};
     params(
         ("mode" = Option<String>, Query, description = "`one_shot`: no one else can join; the transaction commits if all participants can."),
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets."),
+        ("Hub-Correlation-Id" = Option<String>, Header, description = "Percent-encoded. Becomes `metadata.correlation_id` of each message that has none."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body(content = Option<TransactionInput>),

@@ -161,6 +161,7 @@ fn may_enlist<'a>(
     params(
         ("id" = String, Path, description = "The transaction's id.", format = "uuid"),
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets."),
+        ("Hub-Correlation-Id" = Option<String>, Header, description = "Percent-encoded. Becomes `metadata.correlation_id` of each message that has none."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
     ),
     request_body = AttachInput,

@@ -64,7 +64,7 @@ pub(super) async fn admit_messages(
     }
     admission.caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     let mut messages = Vec::with_capacity(texts.len());
-    for (index, result) in admission.admit_all(texts, key).await.into_iter().enumerate() {
+    for (index, result) in admission.admit_all(texts, &[], key).await.into_iter().enumerate() {
         match result {
             Ok(message) => messages.push(message),
             Err(problem) => {

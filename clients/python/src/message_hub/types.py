@@ -428,6 +428,18 @@ class MaintenanceInput(TypedDict):
     maintenance: bool
 
 
+class MessageContext(TypedDict):
+    """
+    What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat
+    may have another trace and correlation id; invalid ones are ignored.
+    """
+
+    correlation_id: NotRequired[str | None]
+    idempotency_key: NotRequired[str | None]
+    traceparent: NotRequired[str | None]
+    tracestate: NotRequired[str | None]
+
+
 class MessageCounts(TypedDict):
     """
     How many messages there are, from counters that may lag slightly.
@@ -1212,6 +1224,7 @@ class BatchInput(TypedDict):
     Several messages to send.
     """
 
+    contexts: NotRequired[list[MessageContext] | None]
     messages: list[MessageInput]
 
 

@@ -1,0 +1,274 @@
+//! Decides which rows of a round go into the next request, and what becomes of each. No row overtakes an earlier one of its key.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use hub_storage::outgoing::{Blocked, Changes, Refusal};
+use message_hub_client::Problem;
+use serde_json::json;
+
+use super::entry::{Entry, storable};
+use crate::batch_policy::is_batch_refusal;
+use crate::output;
+
+const MAX_BACKOFF_SECONDS: u32 = 30;
+const MAX_REASON_CHARS: usize = 1_000;
+
+/// The rows of one request, as indexes into the batch.
+pub(super) type Part = Vec<usize>;
+
+#[derive(Clone)]
+enum Outcome {
+    Unsent,
+    Accepted,
+    Refused(String),
+}
+
+/// Rows in the order of their ids.
+pub(super) struct Batch {
+    entries: Vec<Entry>,
+    outcomes: Vec<Outcome>,
+    parts: VecDeque<Part>,
+    /// The first refused row of each key.
+    refused_keys: HashMap<String, usize>,
+    /// The targets that have no room for a single row, with the reason.
+    full_targets: HashMap<String, String>,
+}
+
+impl Batch {
+    pub(super) fn new(entries: Vec<Entry>) -> Self {
+        Self {
+            outcomes: vec![Outcome::Unsent; entries.len()],
+            parts: VecDeque::from([(0..entries.len()).collect()]),
+            entries,
+            refused_keys: HashMap::new(),
+            full_targets: HashMap::new(),
+        }
+    }
+
+    pub(super) fn next_part(&mut self) -> Option<Part> {
+        loop {
+            let mut part = self.parts.pop_front()?;
+            part.retain(|&index| self.admit(index));
+            if !part.is_empty() {
+                return Some(part);
+            }
+        }
+    }
+
+    pub(super) fn has_accepted(&self) -> bool {
+        self.outcomes.iter().any(|outcome| matches!(outcome, Outcome::Accepted))
+    }
+
+    /// The body of `POST /messages/batch`.
+    pub(super) fn body(&self, part: &[usize]) -> String {
+        let entries = part.iter().map(|&index| &self.entries[index]);
+        let (messages, contexts): (Vec<_>, Vec<_>) =
+            entries.filter_map(|entry| Some((entry.message.as_deref().ok()?, &entry.context))).unzip();
+        format!(r#"{{"messages":[{}],"contexts":{}}}"#, messages.join(","), json!(contexts))
+    }
+
+    /// Takes the hub's problem with each row of a request; `None` if it is accepted.
+    pub(super) fn record(&mut self, part: &[usize], results: Vec<Option<Problem>>) {
+        let mut again = Vec::new();
+        for (&index, result) in part.iter().zip(results) {
+            match result {
+                None => self.outcomes[index] = Outcome::Accepted,
+                // Another row was at fault, or the target may have room for fewer rows.
+                Some(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
+                    again.push(index)
+                }
+                Some(problem) => {
+                    let reason = describe(&problem);
+                    if problem.status == 429 {
+                        self.full_targets.insert(self.entries[index].target.clone(), reason.clone());
+                    }
+                    self.refuse(index, reason);
+                }
+            }
+        }
+
+        if again.len() == part.len() {
+            self.split(again);
+        } else {
+            self.parts.push_front(again);
+        }
+    }
+
+    /// Sends the halves of a request next.
+    pub(super) fn split(&mut self, mut part: Part) {
+        self.parts.push_front(part.split_off(part.len() / 2));
+        self.parts.push_front(part);
+    }
+
+    /// Only the first row of a key that is left counts as refused. If that row is unsent, the whole key stays as it is.
+    pub(super) fn finish(self, changes: &mut Changes) {
+        let mut is_head_refused = HashMap::new();
+
+        for (Entry { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes) {
+            match (outcome, key) {
+                (Outcome::Accepted, _) => changes.accepted.push(row),
+                (_, Some(key)) if let Some(&is_refused) = is_head_refused.get(&key) => {
+                    if is_refused {
+                        changes.blocked.push(Blocked { row, blocked_key: key });
+                    }
+                }
+                (Outcome::Unsent, key) => is_head_refused.extend(key.map(|key| (key, false))),
+                (Outcome::Refused(reason), key) => {
+                    is_head_refused.extend(key.clone().map(|key| (key, true)));
+                    let backoff_seconds = backoff_seconds(row.id, attempts);
+                    changes.refused.push(Refusal {
+                        row,
+                        blocked_key: key,
+                        reason,
+                        attempts: attempts + 1,
+                        backoff_seconds,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Returns whether to send a row. Refuses it if a request would be in vain.
+    fn admit(&mut self, index: usize) -> bool {
+        let entry = &self.entries[index];
+        let first_refused = entry.key.as_ref().and_then(|key| self.refused_keys.get(key));
+        if first_refused.is_some_and(|&refused| refused < index) {
+            return false;
+        }
+
+        let Some(reason) = entry.message.as_ref().err().or_else(|| self.full_targets.get(&entry.target))
+        else {
+            return true;
+        };
+        self.refuse(index, reason.clone());
+        false
+    }
+
+    fn refuse(&mut self, index: usize, reason: String) {
+        if let Some(key) = &self.entries[index].key {
+            let first = self.refused_keys.entry(key.clone()).or_insert(index);
+            *first = index.min(*first);
+        }
+        self.outcomes[index] = Outcome::Refused(reason);
+    }
+}
+
+fn describe(problem: &Problem) -> String {
+    storable(&output::one_line(&output::strip_errors_hint(&problem.to_string())), MAX_REASON_CHARS)
+}
+
+/// Doubles from a second. The jitter spreads the rows of a full target, so that they use its room as it appears.
+fn backoff_seconds(id: i64, attempts: u32) -> f64 {
+    let mut hasher = DefaultHasher::new();
+    (id, attempts).hash(&mut hasher);
+    let jitter = 0.5 + (hasher.finish() % 500) as f64 / 1_000.0;
+
+    f64::from(2_u32.saturating_pow(attempts).min(MAX_BACKOFF_SECONDS)) * jitter
+}
+
+#[cfg(test)]
+mod tests {
+    use hub_core::error::code;
+    use hub_core::message::MessageContext;
+    use hub_storage::outgoing::{Row, RowId};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[derive(Clone, Copy, Debug)]
+    struct TestRow {
+        /// Whether its target has little room.
+        is_limited: bool,
+        key: u8,
+        is_invalid: bool,
+    }
+
+    fn rows() -> impl Strategy<Value = Vec<TestRow>> {
+        let row = (any::<bool>(), 0..3_u8, prop::bool::weighted(0.1));
+        prop::collection::vec(
+            row.prop_map(|(is_limited, key, is_invalid)| TestRow { is_limited, key, is_invalid }),
+            0..40,
+        )
+    }
+
+    fn entry((id, row): (i64, &TestRow)) -> Entry {
+        let message =
+            json!({"target_service": row.is_limited.to_string(), "ordering_key": row.key.to_string()});
+        let id = RowId { id, idempotency_key: id.to_string() };
+        Entry::new(
+            Row {
+                id,
+                message: Some(message.to_string().into()),
+                context: MessageContext::default(),
+                attempts: 0,
+            },
+            None,
+        )
+    }
+
+    /// Sends to a hub that stores a request whole or not at all, and is gone after `requests`. Returns the rows that it has stored.
+    fn send(rows: &[TestRow], mut room: usize, requests: usize) -> (Vec<usize>, Changes) {
+        let mut batch = Batch::new((0..).zip(rows).map(entry).collect());
+        let mut stored = Vec::new();
+
+        for _ in 0..requests {
+            let Some(part) = batch.next_part() else { break };
+            let needed = part.iter().filter(|&&index| rows[index].is_limited).count();
+            let is_valid = part.iter().all(|&index| !rows[index].is_invalid);
+            let is_stored = is_valid && needed <= room;
+            if is_stored {
+                room -= needed;
+                stored.extend(&part);
+            }
+
+            let results = part.iter().map(|&index| match rows[index] {
+                _ if is_stored => None,
+                TestRow { is_invalid: true, .. } => Some(Problem { status: 422, ..Problem::default() }),
+                TestRow { is_limited: true, .. } if is_valid => {
+                    Some(Problem { status: 429, ..Problem::default() })
+                }
+                _ => {
+                    Some(Problem { status: 422, code: code::BATCH_REFUSED.to_string(), ..Problem::default() })
+                }
+            });
+            batch.record(&part, results.collect());
+        }
+
+        let mut changes = Changes::default();
+        batch.finish(&mut changes);
+        (stored, changes)
+    }
+
+    fn predecessors(rows: &[TestRow], index: usize) -> impl Iterator<Item = usize> {
+        let key = |row: TestRow| (row.is_limited, row.key);
+        (0..index).filter(move |&earlier| key(rows[earlier]) == key(rows[index]))
+    }
+
+    proptest! {
+        #[test]
+        fn no_row_overtakes_its_key_wherever_the_round_ends(rows in rows(), room in 0..12_usize, requests in 0..15_usize) {
+            let (mut stored, changes) = send(&rows, room, requests);
+
+            for (position, &index) in stored.iter().enumerate() {
+                prop_assert!(predecessors(&rows, index).all(|earlier| stored[..position].contains(&earlier)));
+            }
+            // A refused row is retried on its own, so nothing of its key may be left before it.
+            for refusal in &changes.refused {
+                prop_assert!(predecessors(&rows, refusal.row.id as usize).all(|earlier| stored.contains(&earlier)));
+            }
+            stored.sort_unstable();
+            prop_assert_eq!(changes.accepted.iter().map(|row| row.id as usize).collect::<Vec<_>>(), stored);
+        }
+
+        #[test]
+        fn every_row_that_has_room_and_no_refused_predecessor_is_sent(rows in rows(), room in 0..12_usize) {
+            let (stored, changes) = send(&rows, room, 100);
+
+            let is_sendable = |&index: &usize| predecessors(&rows, index).chain([index]).all(|row| !rows[row].is_invalid);
+            let (limited, others): (Vec<_>, Vec<_>) = (0..rows.len()).filter(is_sendable).partition(|&index| rows[index].is_limited);
+            prop_assert_eq!(stored.len(), others.len() + limited.len().min(room));
+            prop_assert_eq!(stored.len() + changes.refused.len() + changes.blocked.len(), rows.len());
+        }
+    }
+}

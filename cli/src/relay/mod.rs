@@ -1,0 +1,133 @@
+//! `relay`: sends the rows of an application's outbox table to the hub, until it is stopped.
+
+mod batch;
+mod entry;
+mod monitor;
+mod round;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use hub_core::id::ServiceName;
+use hub_core::parse;
+use hub_node::config::file_name;
+use hub_node_workers::lifecycle::Signals;
+use hub_storage::outgoing::Database;
+use secrecy::{ExposeSecret as _, SecretString};
+use tokio::net::TcpListener;
+use tokio::time::{sleep, timeout};
+
+use crate::args::ClientArgs;
+use crate::batch_policy::DEFAULT_BACKOFF;
+use crate::{Failure, arg_parsers, output};
+use monitor::Monitor;
+use round::{Relay, RoundError};
+
+/// How long to wait after a round that has found no row.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the last round may take after a signal. If it is cut off, the next relay repeats its rows.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The application's database: postgres://…, sqlite:///FILE, or the path of a file.
+    #[arg(
+        long,
+        env = "MESSAGE_HUB_RELAY_DATABASE",
+        hide_env_values = true,
+        value_name = "URL",
+        required_unless_present = "database_file"
+    )]
+    database: Option<SecretString>,
+    /// A file that holds that URL; it takes precedence.
+    #[arg(long, value_name = "FILE", value_parser = file_name())]
+    database_file: Option<PathBuf>,
+    /// The sender of rows that name none [default: the service of the token]
+    #[arg(long, value_name = "SERVICE")]
+    sender: Option<ServiceName>,
+    /// Serve /metrics, /livez and /readyz at this address, such as 0.0.0.0:9464.
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<SocketAddr>,
+    /// Only print the SQL that creates the table. Connects to nothing.
+    #[arg(long)]
+    print_schema: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl Args {
+    fn database(&self) -> Result<Database, Failure> {
+        let (option, url) = match arg_parsers::optional_path(self.database_file.as_deref())? {
+            Some(path) => ("--database-file", arg_parsers::read_text(&path)?.into()),
+            None => ("--database", self.database.clone().unwrap_or_default()),
+        };
+        Database::parse(&parse::value(url.expose_secret()).into())
+            .map_err(|detail| Failure::Usage(format!("{option}: {detail}")))
+    }
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let database = args.database()?;
+    if args.print_schema {
+        return output::print(database.schema().trim_end().as_bytes());
+    }
+
+    let signals = Signals::catch().map_err(Failure::failed)?;
+    let monitor = Arc::new(Monitor::new().map_err(Failure::failed)?);
+    // The relay repeats a request in its next round, so that a standby gets a turn.
+    let client = args.client.client()?.one_round().telling(|_| {});
+    let relay = Relay::new(database, client, args.sender, Arc::clone(&monitor));
+    let relaying = Box::pin(relay_until_stopped(relay, &monitor, signals));
+
+    let Some(address) = args.listen else { return relaying.await };
+    let listener = TcpListener::bind(address)
+        .await
+        .with_context(|| format!("--listen {address}"))
+        .map_err(Failure::failed)?;
+    output::note(&format!("listening on http://{}", listener.local_addr().map_err(Failure::failed)?));
+
+    tokio::select! {
+        result = relaying => result,
+        result = axum::serve(listener, monitor.router()) => result.map_err(Failure::failed),
+    }
+}
+
+async fn relay_until_stopped(
+    mut relay: Relay,
+    monitor: &Monitor,
+    mut signals: Signals,
+) -> Result<(), Failure> {
+    loop {
+        let mut round = Box::pin(relay.round());
+        let result = tokio::select! {
+            result = &mut round => result,
+            _ = signals.next() => {
+                if !matches!(timeout(STOP_TIMEOUT, round).await, Ok(Ok(_))) {
+                    output::note("the last round has not finished: its rows stay in the table");
+                }
+                return Ok(());
+            }
+        };
+
+        let pause = match result {
+            Ok(rows) => {
+                monitor.record_success();
+                if rows == 0 { POLL_INTERVAL } else { Duration::ZERO }
+            }
+            // Only a restart reads a new token.
+            Err(RoundError::Token(error)) => return Err(error.into()),
+            Err(error) => {
+                monitor.record_failure(&error);
+                DEFAULT_BACKOFF
+            }
+        };
+
+        tokio::select! {
+            () = sleep(pause) => {}
+            _ = signals.next() => return Ok(()),
+        }
+    }
+}
