@@ -7,7 +7,9 @@ from contextlib import closing, suppress
 
 import pytest
 from django.db import transaction
+from sqlalchemy import event
 from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.util import await_only
 from werkzeug.serving import make_server
 
 from message_hub import AsyncHub, Message, Participant, Receiver, Reject, SagaContext, _outgoing, outgoing
@@ -125,6 +127,37 @@ def test_an_invalid_action_needs_no_valid_compensation(orm):
     orm.deliver(handle, "ten", saga=COMPENSATION)
 
     assert orm.effects() == []
+
+
+@only(AsyncAlchemy)
+def test_a_child_task_of_a_handler_cannot_commit_by_itself(orm):
+    async def notify():
+        async with orm.database.transaction() as session:
+            outgoing(session).send("mail", "note", "doubled")
+
+    with pytest.raises(RuntimeError, match="another task"):
+        orm.deliver(lambda _, db: await_only(asyncio.gather(notify())))
+    assert orm.sent() == []
+
+
+@only(SyncAlchemy)
+def test_outgoing_is_refused_in_a_listener_for_after_commit(orm):
+    def handle(message, session):
+        event.listen(session, "after_commit", lambda _: outgoing(session).send("mail", "note", "lost"))
+
+    with pytest.raises(RuntimeError, match="needs an open transaction"):
+        orm.deliver(handle)
+
+
+@on_postgres
+@only(SyncAlchemy)
+def test_outgoing_is_refused_in_autocommit_mode(orm):
+    with orm.sessions() as session:
+        session.connection(execution_options={"isolation_level": "AUTOCOMMIT"})
+        outgoing(session).send("mail", "note", "early")
+        with pytest.raises(ValueError, match="autocommit"):
+            session.flush()
+    assert orm.sent() == []
 
 
 def test_outgoing_is_refused_after_its_transaction(orm):

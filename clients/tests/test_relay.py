@@ -135,6 +135,25 @@ def test_a_refused_row_blocks_only_its_key_until_it_is_repaired(server, outbox, 
     assert contents(target) == ([2, 3, 4] if repair == "correct" else [3, 4])
 
 
+@only_postgres
+def test_rows_pass_a_refused_row_whose_correction_is_not_committed(server, outbox, target):
+    outbox.execute("INSERT INTO hub_outgoing (message, status, retry_at) VALUES ('', 'refused', now())")
+    outbox.insert(message(target, "free"))
+
+    with psycopg.connect(outbox.url) as operator:
+        operator.execute("UPDATE hub_outgoing SET message = '{}' WHERE id = 1")
+        with outbox.relay(server.env):
+            outbox.wait_for("refused")
+
+
+def test_a_row_that_has_expired_in_the_table_lets_its_key_go_on(server, outbox, target):
+    outbox.insert(message(target, 1, "a", expires_at="2020-01-01T00:00:00Z"), message(target, 2, "a"))
+    with outbox.relay(server.env) as relay:
+        relay.expect("row 1 has expired")
+        outbox.wait_for()
+    assert contents(target) == [2]
+
+
 def test_rows_pass_more_refused_and_blocked_rows_than_fit_in_a_batch(server, outbox, target):
     outbox.insert(*(message(target, 0, f"{key:04}", priority=99) for key in range(1200)))
     outbox.insert(*(message(target, 0, "0000") for _ in range(1200)))
@@ -239,11 +258,21 @@ def test_a_standby_repeats_what_a_killed_relay_has_sent_under_the_same_id(server
 
 
 @only_sqlite
-@pytest.mark.parametrize(
-    "limits", [["messages.backlog_limit=10"], ["limits.target_per_second=10", "limits.target_burst=10"]]
-)
-def test_rows_pass_a_full_target_and_follow_in_order_once_it_has_room(outbox, tmp_path, limits):
-    with node(tmp_path, *limits) as hub:
+def test_rows_pass_a_target_that_is_over_its_rate_limit(outbox, tmp_path):
+    with node(tmp_path, "limits.target_per_second=1") as hub:
+        limited, other = pull_service(hub), pull_service(hub)
+        # A batch that exceeds the burst takes the permits of the next minutes.
+        limited.send_batch([json.loads(message(limited, 0))] * 500)
+        outbox.insert(message(limited, 1, "a"), message(limited, 2, "a"), message(other, "free"))
+
+        with outbox.relay(hub.env):
+            outbox.wait_for("refused", "blocked")
+        assert contents(other) == ["free"]
+
+
+@only_sqlite
+def test_rows_pass_a_full_target_and_follow_in_order_once_it_has_room(outbox, tmp_path):
+    with node(tmp_path, "messages.backlog_limit=10") as hub:
         full, other = pull_service(hub), pull_service(hub)
         outbox.insert(*(message(full, number, "a") for number in range(30)), message(other, "free"))
 
@@ -306,6 +335,7 @@ def test_two_relays_work_behind_pgbouncer_and_through_a_failover(server, target,
         outbox.wait_for()
 
         run(*inside, "ha", "fail-over")
+        until(lambda: subprocess.run([*inside, "psql", "-U", "test", "-c", "SELECT"]).returncode == 0)
         outbox.insert(message(target, 5, "a"))
         outbox.wait_for()
 

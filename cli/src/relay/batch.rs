@@ -21,6 +21,7 @@ pub(super) type Part = Vec<usize>;
 enum Outcome {
     Unsent,
     Accepted,
+    Expired,
     Refused(String),
 }
 
@@ -74,6 +75,7 @@ impl Batch {
         for (&index, result) in part.iter().zip(results) {
             match result {
                 None => self.outcomes[index] = Outcome::Accepted,
+                Some(problem) if is_expired(&problem) => self.outcomes[index] = Outcome::Expired,
                 // Another row was at fault, or the target may have room for fewer rows.
                 Some(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
                     again.push(index)
@@ -108,6 +110,7 @@ impl Batch {
         for (Entry { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes) {
             match (outcome, key) {
                 (Outcome::Accepted, _) => changes.accepted.push(row),
+                (Outcome::Expired, _) => changes.expired.push(row),
                 (_, Some(key)) if let Some(&is_refused) = is_head_refused.get(&key) => {
                     if is_refused {
                         changes.blocked.push(Blocked { row, blocked_key: key });
@@ -152,6 +155,11 @@ impl Batch {
         }
         self.outcomes[index] = Outcome::Refused(reason);
     }
+}
+
+/// Whether the message is valid, but has expired. The hub says so only if it has not accepted it earlier.
+fn is_expired(problem: &Problem) -> bool {
+    matches!(&problem.errors[..], [field] if field.pointer == "/expires_at" && field.detail == "is already in the past")
 }
 
 fn describe(problem: &Problem) -> String {

@@ -25,6 +25,7 @@ pub(super) struct Monitor {
     ready: IntGauge,
     oldest: Gauge,
     sent: IntCounter,
+    expired: IntCounter,
     refused: IntCounter,
     failure_logged_at: Mutex<Option<Instant>>,
 }
@@ -37,6 +38,8 @@ impl Monitor {
             "Age of the first row of the table; 0 if it is empty.",
         )?;
         let sent = IntCounter::new("hub_relay_sent_total", "Rows that the hub has accepted.")?;
+        let expired =
+            IntCounter::new("hub_relay_expired_total", "Rows that have expired before they were sent.")?;
         let refused =
             IntCounter::new("hub_relay_refused_total", "Refusals of rows, including those of retries.")?;
 
@@ -44,9 +47,10 @@ impl Monitor {
         registry.register(Box::new(ready.clone()))?;
         registry.register(Box::new(oldest.clone()))?;
         registry.register(Box::new(sent.clone()))?;
+        registry.register(Box::new(expired.clone()))?;
         registry.register(Box::new(refused.clone()))?;
 
-        Ok(Self { registry, ready, oldest, sent, refused, failure_logged_at: Mutex::default() })
+        Ok(Self { registry, ready, oldest, sent, expired, refused, failure_logged_at: Mutex::default() })
     }
 
     pub(super) fn router(self: &Arc<Self>) -> Router {
@@ -61,10 +65,15 @@ impl Monitor {
         self.oldest.set(seconds);
     }
 
-    /// Logs at most one line, and none for retries: the table has every reason.
+    /// Logs one line for all refusals, and none for retries: the table has every reason.
     pub(super) fn record_changes(&self, changes: &Changes) {
         self.sent.inc_by(changes.accepted.len() as u64);
         self.refused.inc_by(changes.refused.len() as u64);
+
+        for row in &changes.expired {
+            self.expired.inc();
+            output::note(&format!("warning: row {} has expired unsent, and is deleted", row.id));
+        }
 
         let mut new = changes.refused.iter().filter(|refusal| refusal.attempts == 1);
         if let Some(first) = new.next() {

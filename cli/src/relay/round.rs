@@ -96,7 +96,9 @@ impl Relay {
         self.table = Some(table);
         self.monitor.record_changes(&changes);
 
-        sent.map(|()| changes.accepted.len() + changes.refused.len() + changes.blocked.len())
+        sent.map(|()| {
+            changes.accepted.len() + changes.expired.len() + changes.refused.len() + changes.blocked.len()
+        })
     }
 
     /// Returns no batch if another relay has the lock. No key is in two batches.

@@ -2522,6 +2522,8 @@ export interface components {
        * @description Milliseconds after which a retry may succeed; also sent as `Retry-After`.
        */
       retry_after_ms?: number | null;
+      /** @description For a saga that is not shown: whether one with this id is open. Until it is not, a participant must keep its records. */
+      saga_open?: boolean | null;
       /**
        * Format: int32
        * @description The HTTP status.

@@ -18,6 +18,9 @@ from support import ROOT, await_true, run
 
 # Their commands need servers, tools or time that other tests give them.
 ELSEWHERE = {
+    "django",
+    "drizzle",
+    "fastapi",
     "install",
     "kubernetes",
     "moving",

@@ -21,7 +21,7 @@ use crate::postgres::setup::with_connection;
 /// statistics, so only index scans are allowed. The idle timeout takes the lock from a relay that has frozen.
 const BEGIN_AND_LOCK: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
      SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_hashjoin = off; \
-     SET LOCAL enable_mergejoin = off; SET LOCAL jit = off; \
+     SET LOCAL enable_mergejoin = off; SET LOCAL jit = off; SET LOCAL lock_timeout = '5s'; \
      SET LOCAL statement_timeout = '30s'; SET LOCAL idle_in_transaction_session_timeout = '1min'; \
      SELECT pg_try_advisory_xact_lock(hashtext('hub_outgoing'), 'hub_outgoing'::regclass::oid::int4); \
      SAVEPOINT reads";

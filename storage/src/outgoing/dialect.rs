@@ -12,6 +12,7 @@ pub(super) struct Dialect {
     pub(super) backoff_end: &'static str,
     /// Comparable with `backoff_end`.
     pub(super) now: &'static str,
+    pub(super) skip_locked: &'static str,
 }
 
 pub(super) const POSTGRES: Dialect = Dialect {
@@ -21,6 +22,7 @@ pub(super) const POSTGRES: Dialect = Dialect {
     age: "extract(epoch FROM now() - created_at)::float8",
     backoff_end: "statement_timestamp() + (value ->> 'backoff_seconds')::float8 * interval '1 second'",
     now: "now()",
+    skip_locked: "FOR UPDATE SKIP LOCKED",
 };
 
 pub(super) const SQLITE: Dialect = Dialect {
@@ -30,4 +32,5 @@ pub(super) const SQLITE: Dialect = Dialect {
     age: "unixepoch('subsec') - unixepoch(created_at, 'auto', 'subsec')",
     backoff_end: "datetime('now', 'subsec', (value ->> 'backoff_seconds') || ' seconds')",
     now: "datetime('now', 'subsec')",
+    skip_locked: "",
 };

@@ -51,8 +51,10 @@ pub struct ReadLimit {
 /// What a round has found out.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// The rows to delete.
+    /// The rows to delete because the hub has them.
     pub accepted: Vec<RowId>,
+    /// The rows to delete because their `expires_at` has passed.
+    pub expired: Vec<RowId>,
     /// The rows to try again.
     pub refused: Vec<Refusal>,
     /// The rows that wait for an earlier one.
@@ -114,10 +116,15 @@ impl Table {
         self.read("status = 'pending' ORDER BY id", None, limit).await
     }
 
-    /// Refused rows whose backoff has ended.
+    /// Refused rows whose backoff has ended, except those that an operator is correcting.
     pub async fn due(&mut self, limit: ReadLimit) -> Result<Vec<Row>, Error> {
-        let now = self.connection.dialect().now;
-        self.read(&format!("status = 'refused' AND retry_at <= {now} ORDER BY retry_at"), None, limit).await
+        let Dialect { now, skip_locked, .. } = self.connection.dialect();
+        self.read(
+            &format!("status = 'refused' AND retry_at <= {now} ORDER BY retry_at {skip_locked}"),
+            None,
+            limit,
+        )
+        .await
     }
 
     /// The first blocked rows of keys whose refused row is gone. An operator may delete it, so all keys are examined in turn.
@@ -175,11 +182,12 @@ impl Table {
         let is_item = "o.id = CAST(value ->> 'id' AS BIGINT) AND CAST(o.idempotency_key AS TEXT) = value ->> 'idempotency_key'";
         let mut writes = Vec::new();
 
-        if !changes.accepted.is_empty() {
+        let ended: Vec<_> = changes.accepted.iter().chain(&changes.expired).collect();
+        if !ended.is_empty() {
             let sql = format!(
                 "DELETE FROM hub_outgoing WHERE id IN (SELECT o.id FROM {items} CROSS JOIN hub_outgoing o WHERE {is_item})"
             );
-            writes.push((sql, json!(changes.accepted).to_string()));
+            writes.push((sql, json!(ended).to_string()));
         }
 
         if !changes.refused.is_empty() {

@@ -59,6 +59,8 @@ def join_or_begin(
             yield outer.connection
         return
 
+    _refuse_child_task(database)
+
     after_commit = []
     closed = None
     with begin() as connection:
@@ -86,6 +88,16 @@ def join_or_begin(
         database._after_commit(hook)
     if closed:
         raise closed
+
+
+def _refuse_child_task(database: "Database[Any]") -> None:
+    """Tasks cannot share a session, and a transaction of its own would commit again with each retry."""
+    is_inherited = any(scope.is_open and scope.database is database for scope in _scopes.get())
+    if database._is_async and is_inherited and current_attempt.get():
+        raise RuntimeError(
+            "another task, such as one of `gather` or `wait_for`, cannot join the handler's transaction:"
+            " await this call directly, or pass the session on"
+        )
 
 
 def _require_running_attempt() -> None:

@@ -1734,6 +1734,7 @@ Problem = TypedDict(
         'prepared': NotRequired[bool | None],
         'results': NotRequired[list[dict[str, Any]] | None],
         'retry_after_ms': NotRequired[int | None],
+        'saga_open': NotRequired[bool | None],
         'status': int,
         'title': str,
         'trace_id': NotRequired[str | None],

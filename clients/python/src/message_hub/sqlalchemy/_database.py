@@ -89,12 +89,16 @@ class SQLAlchemyDatabase(SessionAdapter[SyncSessionT]):
         super().__init__(sessions)
 
 
+def refuse_autocommit(connection: Connection) -> None:
+    if getattr(connection.connection.dbapi_connection, "autocommit", None) is True:
+        raise ValueError("the engine is in autocommit mode, so it has no transactions")
+
+
 def _begin_in_driver(connection: Connection) -> None:
     """sqlite3 begins a transaction only before a write, so the release of a savepoint would commit."""
     require_supported(connection.dialect.name)
+    refuse_autocommit(connection)
     driver: Any = connection.connection.driver_connection
-    if getattr(driver, "autocommit", None) is True:
-        raise ValueError("the engine is in autocommit mode, so it has no transactions")
     if connection.dialect.name == "sqlite" and not driver.in_transaction:
         connection.exec_driver_sql("BEGIN IMMEDIATE")
 

@@ -9,7 +9,7 @@ from sqlalchemy.orm import Session, registry
 from .._json import loads
 from .._outgoing import NO_TRANSACTION, Writer, insert, unsupported, warn_without_relay
 from .._tracing import Inherited
-from ._database import execute, sync_session
+from ._database import execute, refuse_autocommit, sync_session
 from ._tables import metadata_for
 
 
@@ -30,6 +30,11 @@ registry().map_imperatively(
 )
 
 
+@event.listens_for(_Row, "before_insert")
+def _before_insert(_mapper: object, connection: Connection, _row: _Row) -> None:
+    refuse_autocommit(connection)
+
+
 def writer(source: Any) -> Writer:
     # A scoped session returns the current one.
     target: object = sync_session(source() if hasattr(source, "session_factory") else source)
@@ -42,8 +47,12 @@ def writer(source: Any) -> Writer:
         # SQLAlchemy would begin another transaction, which nobody commits.
         if transaction is not None and transaction is not target.get_transaction():
             raise RuntimeError(NO_TRANSACTION)
+        # In a listener for `after_commit`, no flush would follow.
+        if transaction is not None and not transaction.is_active:
+            raise RuntimeError(NO_TRANSACTION)
 
         if isinstance(target, Connection):
+            refuse_autocommit(target)
             insert(partial(execute, target), message, context)
         else:
             target.add(_Row(message, context))
