@@ -160,6 +160,13 @@ def test_outgoing_is_refused_in_autocommit_mode(orm):
     assert orm.sent() == []
 
 
+@on_postgres
+@only(SyncAlchemy)
+def test_a_correlation_id_that_postgres_cannot_store_does_not_fail_the_handler(orm):
+    orm.deliver(lambda _, db: outgoing(db).send("mail", "note", "sent"), metadata={"correlation_id": "\0"})
+    assert orm.sent() == ["sent"]
+
+
 def test_outgoing_is_refused_after_its_transaction(orm):
     kept = []
     orm.deliver(lambda _, db: kept.extend([db, outgoing(db)]))

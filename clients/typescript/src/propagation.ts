@@ -5,7 +5,8 @@ import { currentTrace, type TraceContext } from "./tracing.js";
 
 export function inherited(): TraceContext & { correlationId?: string } {
   const id = currentAttempt.getStore()?.message.metadata.correlation_id;
-  return { ...currentTrace(), correlationId: typeof id === "string" ? id : undefined };
+  // PostgreSQL cannot store NUL in the outbox.
+  return { ...currentTrace(), correlationId: typeof id === "string" && !id.includes("\0") ? id : undefined };
 }
 
 export function inheritedHeaders(): Record<string, string> {

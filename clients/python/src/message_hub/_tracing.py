@@ -72,9 +72,10 @@ def producer_span(destination: str | None) -> AbstractContextManager[_Recorder]:
 def consumer_span(message: Message) -> Iterator[_Recorder]:
     """Messages that the block sends inherit from `message`."""
     correlation_id = message.metadata.get("correlation_id")
-    received = Inherited(
-        message.traceparent, message.tracestate, None if correlation_id is None else str(correlation_id)
-    )
+    # PostgreSQL cannot store NUL in the outbox.
+    if not isinstance(correlation_id, str) or "\0" in correlation_id:
+        correlation_id = None
+    received = Inherited(message.traceparent, message.tracestate, correlation_id)
 
     token = _received.set(received)
     try:
