@@ -167,6 +167,46 @@ def test_a_correlation_id_that_postgres_cannot_store_does_not_fail_the_handler(o
     assert orm.sent() == ["sent"]
 
 
+@only(SyncAlchemy)
+def test_a_session_cannot_commit_without_a_message_that_was_expunged(orm):
+    with orm.sessions() as session:
+        outgoing(session).send("mail", "note", "expunged")
+        session.expunge_all()
+        with pytest.raises(RuntimeError, match="expunged"):
+            session.commit()
+
+        session.rollback()
+        outgoing(session).send("mail", "note", "flushed")
+        session.flush()
+        session.expunge_all()
+        session.commit()
+    assert orm.sent() == ["flushed"]
+
+
+@only(Django)
+def test_a_held_message_is_not_confirmed_after_a_manual_rollback_to_a_savepoint(server, hub, orm):
+    target = pull_service(server).service
+    with transaction.atomic(orm.alias):
+        savepoint = transaction.savepoint(orm.alias)
+        with orm.database.outbox(hub) as (_, outbox):
+            outbox.send(target, "note", "undone")
+        transaction.savepoint_rollback(savepoint, orm.alias)
+
+    assert statuses(hub, target) == ["held"]
+
+
+@only(SyncAlchemy)
+def test_a_connection_cannot_overtake_the_unflushed_message_of_a_session(orm):
+    with orm.sessions.begin() as session:
+        outgoing(session).send("mail", "note", "first", ordering_key="a")
+        with pytest.raises(RuntimeError, match="flush it first"):
+            outgoing(session.connection()).send("mail", "note", "early", ordering_key="a")
+
+        session.flush()
+        outgoing(session.connection()).send("mail", "note", "second", ordering_key="a")
+    assert orm.sent() == ["first", "second"]
+
+
 def test_outgoing_is_refused_after_its_transaction(orm):
     kept = []
     orm.deliver(lambda _, db: kept.extend([db, outgoing(db)]))

@@ -70,7 +70,7 @@ class Database(ABC, Generic[ConnectionT]):
             else:
                 self._hold(connection, outbox)
         if not outer:
-            self._after_commit(outbox._confirm)
+            self._after_commit(partial(self._confirm, outbox))
 
     def once(self, handler: Callable[[Message[ContentT], ConnectionT], object]) -> Callable[[Message], Any]:
         """Runs a handler in one transaction with the record of its message. A repeat gets the first reply.
@@ -137,7 +137,7 @@ class Database(ABC, Generic[ConnectionT]):
                 scope.connection, "DELETE FROM hub_outbox WHERE message_id = ? RETURNING 1", marker
             ):
                 self._hold(scope.connection, outbox)
-                scope.after_commit.append(outbox._confirm)
+                scope.after_commit.append(partial(self._confirm, outbox))
 
         scope.before_commit.append(hold)
 
@@ -180,6 +180,9 @@ class Database(ABC, Generic[ConnectionT]):
 
     def _after_commit(self, hook: Callable[[], None]) -> None:
         hook()
+
+    def _confirm(self, outbox: Outbox) -> None:
+        outbox._confirm()
 
     @contextmanager
     def _savepoint(self, connection: ConnectionT, name: str) -> Iterator[None]:

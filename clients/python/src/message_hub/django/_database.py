@@ -1,16 +1,20 @@
 """Transactions with Django's `atomic`."""
 
+import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .._adapter import DatabaseAdapter, refuse_transaction_end
+from .._batches import Outbox
 from .._outgoing import NO_TRANSACTION
 from .._schema import require_supported
 from .._scope import NOT_COMMITTED
+
+logger = logging.getLogger("message_hub")
 
 
 class DjangoDatabase(DatabaseAdapter[BaseDatabaseWrapper]):
@@ -43,6 +47,14 @@ class DjangoDatabase(DatabaseAdapter[BaseDatabaseWrapper]):
     def _after_commit(self, hook: Callable[[], None]) -> None:
         # Inside the application's own `atomic`, the commit is still to come.
         transaction.on_commit(hook, self._using)
+
+    def _confirm(self, outbox: Outbox) -> None:
+        # Django runs the hook even after a `savepoint_rollback` has undone the block.
+        try:
+            if outbox._ids and self._has_committed(outbox._ids[0]):
+                outbox._confirm()
+        except (Error, RuntimeError) as error:
+            logger.warning("cannot read hub_outbox, so the messages wait for the hub's check-back: %s", error)
 
 
 def execute_in_atomic(connection: Any, sql: str, parameters: Sequence[Any]) -> Sequence[Sequence[Any]]:

@@ -1,5 +1,7 @@
 """Outgoing messages as objects of a session. They need no `await`, and follow its flushes and rollbacks."""
 
+import weakref
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -11,6 +13,11 @@ from .._outgoing import NO_TRANSACTION, Writer, insert, unsupported, warn_withou
 from .._tracing import Inherited
 from ._database import execute, refuse_autocommit, sync_session
 from ._tables import metadata_for
+
+# In `Session.info`: the transaction from which a message was expunged.
+_EXPUNGED_FROM = f"{__name__}.expunged_from"
+
+_last_session: ContextVar["weakref.ref[Session]"] = ContextVar("message_hub_last_session")
 
 
 class _Row:
@@ -53,15 +60,41 @@ def writer(source: Any) -> Writer:
 
         if isinstance(target, Connection):
             refuse_autocommit(target)
+            _refuse_overtaking(message)
             insert(partial(execute, target), message, context)
         else:
             target.add(_Row(message, context))
+            _last_session.set(weakref.ref(target))
         transaction = target.get_transaction()
 
     if isinstance(target, Session) and __name__ not in target.info:
         target.info[__name__] = True
         event.listen(target, "after_flush", _after_flush)
+        event.listen(target, "pending_to_transient", _on_expunge)
+        event.listen(target, "before_commit", _before_commit)
     return write
+
+
+def _refuse_overtaking(message: str) -> None:
+    """A connection inserts at once, but a session only with its next flush."""
+    reference = _last_session.get(None)
+    session = reference() if reference else None
+    if session is None or (key := loads(message).get("ordering_key")) is None:
+        return
+
+    if any(isinstance(row, _Row) and loads(row.message).get("ordering_key") == key for row in session.new):
+        raise RuntimeError("a session has an earlier message with this ordering key: flush it first")
+
+
+def _on_expunge(session: Session, instance: object) -> None:
+    # A rollback expunges, too, but the session is not active then.
+    if isinstance(instance, _Row) and session.is_active:
+        session.info[_EXPUNGED_FROM] = session.get_transaction()
+
+
+def _before_commit(session: Session) -> None:
+    if session.info.get(_EXPUNGED_FROM) is session.get_transaction():
+        raise RuntimeError("an outgoing message was expunged from the session: flush before `expunge_all`")
 
 
 def _after_flush(session: Session, _context: object) -> None:
