@@ -76,7 +76,9 @@ def test_a_rejected_message_is_a_dead_letter_with_its_reason(hub, target, messag
 
 
 def test_a_failed_message_is_retried_and_a_bug_stays_out_of_its_attempts(hub, target):
-    for sent in [hub.send(target, "fail-once", how, keep_reply=True) for how in ["retry", "later", "bug"]]:
+    # One at a time: a 429 pauses the instance, and a claim that is then released skips an attempt number.
+    for how in ["retry", "bug", "later"]:
+        sent = hub.send(target, "fail-once", how, keep_reply=True)
         message = hub.call("GET", f"/messages/{sent}?wait=25")
         assert message["reply"]["body"] == 2
         assert "password" not in str(message)
