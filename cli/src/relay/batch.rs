@@ -3,11 +3,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use hub_storage::outgoing::{Blocked, Changes, Refusal};
+use hub_storage::outgoing::{BlockedRow, RefusedRow, RowChanges};
 use message_hub_client::Problem;
 use serde_json::json;
 
-use super::entry::{Entry, storable};
+use super::entry::{ParsedRow, storable};
 use crate::batch_policy::is_batch_refusal;
 use crate::output;
 
@@ -18,7 +18,7 @@ const MAX_REASON_CHARS: usize = 1_000;
 pub(super) type Part = Vec<usize>;
 
 #[derive(Clone)]
-enum Outcome {
+enum SendOutcome {
     Unsent,
     Accepted,
     Expired,
@@ -27,8 +27,8 @@ enum Outcome {
 
 /// Rows in the order of their ids.
 pub(super) struct Batch {
-    entries: Vec<Entry>,
-    outcomes: Vec<Outcome>,
+    entries: Vec<ParsedRow>,
+    outcomes: Vec<SendOutcome>,
     parts: VecDeque<Part>,
     /// The first refused row of each key.
     refused_keys: HashMap<String, usize>,
@@ -37,9 +37,9 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(entries: Vec<Entry>) -> Self {
+    pub(super) fn new(entries: Vec<ParsedRow>) -> Self {
         Self {
-            outcomes: vec![Outcome::Unsent; entries.len()],
+            outcomes: vec![SendOutcome::Unsent; entries.len()],
             parts: VecDeque::from([(0..entries.len()).collect()]),
             entries,
             refused_keys: HashMap::new(),
@@ -58,7 +58,7 @@ impl Batch {
     }
 
     pub(super) fn has_accepted(&self) -> bool {
-        self.outcomes.iter().any(|outcome| matches!(outcome, Outcome::Accepted))
+        self.outcomes.iter().any(|outcome| matches!(outcome, SendOutcome::Accepted))
     }
 
     /// The body of `POST /messages/batch`.
@@ -74,8 +74,8 @@ impl Batch {
         let mut again = Vec::new();
         for (&index, result) in part.iter().zip(results) {
             match result {
-                None => self.outcomes[index] = Outcome::Accepted,
-                Some(problem) if is_expired(&problem) => self.outcomes[index] = Outcome::Expired,
+                None => self.outcomes[index] = SendOutcome::Accepted,
+                Some(problem) if is_expired(&problem) => self.outcomes[index] = SendOutcome::Expired,
                 // Another row was at fault, or the target may have room for fewer rows.
                 Some(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
                     again.push(index)
@@ -104,23 +104,24 @@ impl Batch {
     }
 
     /// Only the first row of a key that is left counts as refused. If that row is unsent, the whole key stays as it is.
-    pub(super) fn finish(self, changes: &mut Changes) {
+    pub(super) fn finish(self, changes: &mut RowChanges) {
         let mut is_head_refused = HashMap::new();
 
-        for (Entry { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes) {
+        for (ParsedRow { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes)
+        {
             match (outcome, key) {
-                (Outcome::Accepted, _) => changes.accepted.push(row),
-                (Outcome::Expired, _) => changes.expired.push(row),
+                (SendOutcome::Accepted, _) => changes.accepted.push(row),
+                (SendOutcome::Expired, _) => changes.expired.push(row),
                 (_, Some(key)) if let Some(&is_refused) = is_head_refused.get(&key) => {
                     if is_refused {
-                        changes.blocked.push(Blocked { row, blocked_key: key });
+                        changes.blocked.push(BlockedRow { row, blocked_key: key });
                     }
                 }
-                (Outcome::Unsent, key) => is_head_refused.extend(key.map(|key| (key, false))),
-                (Outcome::Refused(reason), key) => {
+                (SendOutcome::Unsent, key) => is_head_refused.extend(key.map(|key| (key, false))),
+                (SendOutcome::Refused(reason), key) => {
                     is_head_refused.extend(key.clone().map(|key| (key, true)));
                     let backoff_seconds = backoff_seconds(row.id, attempts);
-                    changes.refused.push(Refusal {
+                    changes.refused.push(RefusedRow {
                         row,
                         blocked_key: key,
                         reason,
@@ -153,7 +154,7 @@ impl Batch {
             let first = self.refused_keys.entry(key.clone()).or_insert(index);
             *first = index.min(*first);
         }
-        self.outcomes[index] = Outcome::Refused(reason);
+        self.outcomes[index] = SendOutcome::Refused(reason);
     }
 }
 
@@ -200,11 +201,11 @@ mod tests {
         )
     }
 
-    fn entry((id, row): (i64, &TestRow)) -> Entry {
+    fn entry((id, row): (i64, &TestRow)) -> ParsedRow {
         let message =
             json!({"target_service": row.is_limited.to_string(), "ordering_key": row.key.to_string()});
         let id = RowId { id, idempotency_key: id.to_string() };
-        Entry::new(
+        ParsedRow::new(
             Row {
                 id,
                 message: Some(message.to_string().into()),
@@ -216,7 +217,7 @@ mod tests {
     }
 
     /// Sends to a hub that stores a request whole or not at all, and is gone after `requests`. Returns the rows that it has stored.
-    fn send(rows: &[TestRow], mut room: usize, requests: usize) -> (Vec<usize>, Changes) {
+    fn send(rows: &[TestRow], mut room: usize, requests: usize) -> (Vec<usize>, RowChanges) {
         let mut batch = Batch::new((0..).zip(rows).map(entry).collect());
         let mut stored = Vec::new();
 
@@ -243,7 +244,7 @@ mod tests {
             batch.record(&part, results.collect());
         }
 
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         batch.finish(&mut changes);
         (stored, changes)
     }

@@ -14,7 +14,7 @@ pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
 /// Longer than any valid target or ordering key, and short enough for an index.
 const MAX_NAME_CHARS: usize = 129;
 
-pub(super) struct Entry {
+pub(super) struct ParsedRow {
     pub(super) id: RowId,
     pub(super) context: MessageContext,
     pub(super) attempts: u32,
@@ -26,7 +26,7 @@ pub(super) struct Entry {
     pub(super) key: Option<String>,
 }
 
-impl Entry {
+impl ParsedRow {
     pub(super) fn new(row: Row, sender: Option<&ServiceName>) -> Self {
         let Row { id, message, context, attempts } = row;
         let (text, fields) = match parse(message.as_deref()) {

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use hub_storage::outgoing::Changes;
+use hub_storage::outgoing::RowChanges;
 use message_hub_client::source;
 use parking_lot::Mutex;
 use prometheus::{Gauge, IntCounter, IntGauge, Registry, TEXT_FORMAT, TextEncoder};
@@ -66,7 +66,7 @@ impl Monitor {
     }
 
     /// Logs one line for all refusals, and none for retries: the table has every reason.
-    pub(super) fn record_changes(&self, changes: &Changes) {
+    pub(super) fn record_changes(&self, changes: &RowChanges) {
         self.sent.inc_by(changes.accepted.len() as u64);
         self.refused.inc_by(changes.refused.len() as u64);
 

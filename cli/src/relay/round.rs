@@ -1,18 +1,18 @@
-//! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it, so a crash at any
-//! point repeats rows with their idempotency keys, and loses none.
+//! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it or found it expired,
+//! so a crash at any point repeats rows with their idempotency keys, and loses none.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
-use hub_storage::outgoing::{self, Blocked, Changes, Database, ReadLimit, Row, Table};
+use hub_storage::outgoing::{self, BlockedRow, Database, ReadLimit, Row, RowChanges, Table};
 use message_hub_client::{Call, Client, Error, Problem, source};
 use serde_json::{Value, json};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::batch::Batch;
-use super::entry::{Entry, MAX_ROW_BYTES};
+use super::entry::{MAX_ROW_BYTES, ParsedRow};
 use super::monitor::Monitor;
 use crate::batch_policy::{
     BatchResponse, MAX_BATCH_BYTES, MAX_BATCH_SIZE, atomic_results, may_accept_smaller,
@@ -83,7 +83,7 @@ impl Relay {
             Some(table) => table,
             None => self.database.connect(source::instant() + CONNECT_TIMEOUT).await?,
         };
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         let mut batches = timeout(DATABASE_TIMEOUT, self.read(&mut table, &mut changes)).await??;
 
         // What the hub has responded counts even if a later request fails.
@@ -102,7 +102,7 @@ impl Relay {
     }
 
     /// Returns no batch if another relay has the lock. No key is in two batches.
-    async fn read(&self, table: &mut Table, changes: &mut Changes) -> Result<Vec<Batch>, outgoing::Error> {
+    async fn read(&self, table: &mut Table, changes: &mut RowChanges) -> Result<Vec<Batch>, outgoing::Error> {
         let has_lock = table.begin_round().await?;
         self.monitor.record_oldest(table.oldest_seconds().await?);
 
@@ -122,8 +122,8 @@ impl Relay {
     async fn read_pending(
         &self,
         table: &mut Table,
-        changes: &mut Changes,
-    ) -> Result<Vec<Entry>, outgoing::Error> {
+        changes: &mut RowChanges,
+    ) -> Result<Vec<ParsedRow>, outgoing::Error> {
         let entries = self.entries(table.pending(READ_LIMIT).await?);
         let blocked_keys =
             table.blocked_keys(entries.iter().filter_map(|entry| entry.key.as_deref()).collect()).await?;
@@ -132,7 +132,7 @@ impl Relay {
         for entry in entries {
             match entry.key {
                 Some(key) if blocked_keys.contains(&key) => {
-                    changes.blocked.push(Blocked { row: entry.id, blocked_key: key })
+                    changes.blocked.push(BlockedRow { row: entry.id, blocked_key: key })
                 }
                 _ => free.push(entry),
             }
@@ -140,8 +140,8 @@ impl Relay {
         Ok(free)
     }
 
-    fn entries(&self, rows: Vec<Row>) -> Vec<Entry> {
-        rows.into_iter().map(|row| Entry::new(row, self.sender.as_ref())).collect()
+    fn entries(&self, rows: Vec<Row>) -> Vec<ParsedRow> {
+        rows.into_iter().map(|row| ParsedRow::new(row, self.sender.as_ref())).collect()
     }
 
     async fn send_all(&mut self, batches: &mut [Batch]) -> Result<(), RoundError> {

@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 
 pub use database::Database;
-pub use table::{Blocked, Changes, ReadLimit, Refusal, Row, RowId, Table};
+pub use table::{BlockedRow, ReadLimit, RefusedRow, Row, RowChanges, RowId, Table};
 
 use crate::postgres::SetupError;
 

@@ -50,20 +50,20 @@ pub struct ReadLimit {
 
 /// What a round has found out.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct RowChanges {
     /// The rows to delete because the hub has them.
     pub accepted: Vec<RowId>,
     /// The rows to delete because their `expires_at` has passed.
     pub expired: Vec<RowId>,
     /// The rows to try again.
-    pub refused: Vec<Refusal>,
+    pub refused: Vec<RefusedRow>,
     /// The rows that wait for an earlier one.
-    pub blocked: Vec<Blocked>,
+    pub blocked: Vec<BlockedRow>,
 }
 
 /// A row that the hub has not accepted.
 #[derive(Debug, Serialize)]
-pub struct Refusal {
+pub struct RefusedRow {
     /// Which one it is.
     #[serde(flatten)]
     pub row: RowId,
@@ -79,7 +79,7 @@ pub struct Refusal {
 
 /// A row that waits for an earlier one.
 #[derive(Debug, Serialize)]
-pub struct Blocked {
+pub struct BlockedRow {
     /// Which one it is.
     #[serde(flatten)]
     pub row: RowId,
@@ -177,7 +177,7 @@ impl Table {
     }
 
     /// Writes all changes or none, and releases the lock.
-    pub async fn end_round(&mut self, changes: &Changes) -> Result<(), Error> {
+    pub async fn end_round(&mut self, changes: &RowChanges) -> Result<(), Error> {
         let Dialect { items, backoff_end, .. } = self.connection.dialect();
         let is_item = "o.id = CAST(value ->> 'id' AS BIGINT) AND CAST(o.idempotency_key AS TEXT) = value ->> 'idempotency_key'";
         let mut writes = Vec::new();

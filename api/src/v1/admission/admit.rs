@@ -302,7 +302,7 @@ impl<'a> Admission<'a> {
 
     /// What each key was used for. After an error the messages may have been accepted, so their senders get
     /// that error and not a rejection.
-    pub(super) async fn find_repeats(&self, keys: &[IdempotencyKey]) -> Result<Vec<KeyUse>, Problem> {
+    pub(crate) async fn find_repeats(&self, keys: &[IdempotencyKey]) -> Result<Vec<KeyUse>, Problem> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }

@@ -1,7 +1,5 @@
 //! Ties a message that is sent again to its original: `?resends` and `?replaces`.
 
-use std::time::Instant;
-
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
@@ -9,10 +7,10 @@ use hub_core::message::{Message, NewMessage};
 use hub_core::port::{Consistency, KeyUse};
 
 use super::no_message;
-use crate::extract::{Caller, Params};
-use crate::hub::Hub;
+use crate::extract::Params;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
+use crate::v1::admission::Admission;
 
 /// The message that a request sends again.
 #[derive(Clone, Copy)]
@@ -38,20 +36,17 @@ impl OriginalMessage {
     /// Completes the new message. The store checks the status of the original, because it must recognise a repeat first.
     pub(super) async fn apply(
         self,
-        hub: &Hub,
-        caller: &Caller,
+        admission: &Admission<'_>,
         message: &mut NewMessage,
-        deadline: Instant,
     ) -> Result<(), Problem> {
+        let Admission { hub, caller, deadline, .. } = *admission;
         let (Self::Resent(id) | Self::Replaced(id)) = self;
         let found = hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline)).await;
         let found = found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message));
         let Some(record) = found else {
             // The key of an earlier request can outlive the original.
-            let repeats = hub
-                .store_call(deadline, hub.store.find_repeats(message.idempotency.as_slice(), deadline))
-                .await;
-            let is_repeat = repeats.map_err(read_problem)? == [KeyUse::SameBody];
+            let is_repeat =
+                admission.find_repeats(message.idempotency.as_slice()).await? == [KeyUse::SameBody];
             return if is_repeat { Ok(()) } else { Err(no_message().message_id(id)) };
         };
         let original = &record.message;

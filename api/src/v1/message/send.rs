@@ -129,10 +129,7 @@ pub(super) async fn send(
     };
     let mut message = admitted.inspect_err(|_| hub.metrics.refused.inc())?;
     if let Some(original) = original {
-        original
-            .apply(&hub, &caller, &mut message, deadline)
-            .await
-            .inspect_err(|_| hub.metrics.refused.inc())?;
+        original.apply(&admission, &mut message).await.inspect_err(|_| hub.metrics.refused.inc())?;
     }
 
     // Apply the limits: first the load of this node, then the rates of the caller and the target.
