@@ -1,5 +1,19 @@
 -- What version 0.4 adds. It is not recorded as a migration, so version 0.3 still accepts the database. It reads no existing table.
 
+-- Where a message first joined its ordering key, so that a job sends it again in that order. Ids follow the nodes' clocks, and
+-- `deliveries.place` ends with the message. The trigger also numbers what nodes of version 0.3 accept.
+ALTER TABLE messages ADD COLUMN first_place bigint;
+CREATE SEQUENCE first_places CACHE 1;
+GRANT USAGE ON SEQUENCE first_places TO PUBLIC;
+
+CREATE FUNCTION hub_set_first_place() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    NEW.first_place := nextval('first_places');
+    RETURN NEW;
+END $$;
+CREATE TRIGGER messages_first_place BEFORE INSERT ON messages
+    FOR EACH ROW WHEN (NEW.ordering_key IS NOT NULL AND NEW.first_place IS NULL) EXECUTE FUNCTION hub_set_first_place();
+
 -- The control state remembers the newest marker. A database that lacks it has lost writes. Each row has one writer, which uses
 -- each sequence number once, so no later write can bring a lost marker back. Old rows stay: backups refer to them.
 CREATE TABLE markers (

@@ -17,4 +17,10 @@ CREATE TABLE tombstones (
     trimmed_until INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 
+-- Where held messages joined their ordering keys. For other messages, that is their `seq`.
+CREATE TABLE release_places (
+    id    BLOB    PRIMARY KEY,
+    place INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
 PRAGMA user_version = 6;

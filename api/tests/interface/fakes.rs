@@ -1,6 +1,6 @@
 //! Ports in memory: small enough to understand, strict enough to catch mistakes of the API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -307,6 +307,10 @@ impl MessageStore for FakeStore {
         let now = NOW_MS + self.ahead.load(Ordering::SeqCst);
         let oldest = (depth > 0).then(|| Timestamp::from_millis(now - 1_500));
         Ok(Backlog { depth, oldest, ..Backlog::default() })
+    }
+
+    async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
+        panic!("no request does this")
     }
 
     async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {

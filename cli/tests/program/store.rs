@@ -1,6 +1,7 @@
 //! The conformance suite of the message store over real Raft groups: a group of one, and three nodes that are asked through
 //! one that does not lead.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -245,6 +246,14 @@ impl MessageStore for ViaFollower {
 
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
         self.leader.backlog(target).await
+    }
+
+    async fn key_places(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<HashMap<MessageId, i64>, StoreError> {
+        self.leader.key_places(ids, deadline).await
     }
 
     async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {

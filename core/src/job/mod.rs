@@ -7,6 +7,7 @@
 //! anything.
 
 mod exclusion;
+mod key_order;
 mod outcome;
 mod record;
 mod resend;
@@ -15,6 +16,7 @@ mod spec;
 mod table;
 
 pub use exclusion::Exclusion;
+pub use key_order::KeyOrder;
 pub use outcome::{ItemOutcome, prior_outcome};
 pub use record::{DeferredTargets, Job, JobCounts, JobCursor, JobItem, JobProgress, Status};
 pub use resend::resend_message;

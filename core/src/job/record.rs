@@ -96,8 +96,10 @@ pub struct JobCursor {
 impl JobCursor {
     /// The dead letters that block their keys. They go first: the others may wait for a backlog that only these can drain.
     pub const DEAD_HEADS: Self = Self { list: 100, after: None };
-    /// All other messages, in the order in which they were accepted.
-    pub const IN_ORDER: Self = Self { list: 101, after: None };
+    /// The other messages with a key. The job reads them through a [`KeyOrder`](super::KeyOrder).
+    pub const KEYED: Self = Self { list: 101, after: None };
+    /// Those without a key.
+    pub const UNKEYED: Self = Self { list: 102, after: None };
 }
 
 /// The targets that a job has passed over because their backlogs were full, each with its own cursor, or `None` once it is done.

@@ -1,5 +1,6 @@
 //! The message store: accepts, keeps, shows and ends messages.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -332,6 +333,14 @@ pub trait MessageStore: Send + Sync + 'static {
     /// A page without attempts, of at most [`MAX_PAGE_BYTES`](crate::message::MAX_PAGE_BYTES); may lag behind
     /// writes.
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError>;
+
+    /// The places at which these messages first joined their ordering keys. Places rise in the order of the writes, whatever the
+    /// nodes' clocks say, and outlast the end and the replay of a message. One that an earlier version has stored may have none.
+    async fn key_places(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<HashMap<MessageId, i64>, StoreError>;
 
     /// Groups the `most` newest dead letters (for one target, if given) by target and cause. `visible_to` is that of a
     /// [`Filter`]. May lag behind writes.

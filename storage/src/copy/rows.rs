@@ -11,6 +11,8 @@ use uuid::Uuid;
 pub(crate) struct StoredMessage {
     /// Its position in the order of the source.
     pub(crate) seq: i64,
+    /// Where it first joined its ordering key.
+    pub(crate) first_place: Option<i64>,
     pub(crate) message: Message,
     pub(crate) correlation_id: Option<Arc<str>>,
     pub(crate) deliver_at: Option<Timestamp>,

@@ -22,6 +22,20 @@ pub(super) const SELECT_SIZES: &str = "SELECT m.id, octet_length(m.content::text
 const FROM_WAITING: &str = " FROM deliveries d JOIN messages m ON m.id = ANY (ARRAY[d.id]) \
      WHERE d.owner IS NULL AND d.id > '00000000-0000-0000-0000-000000000000'";
 
+const SELECT_PLACES: &str = "SELECT m.id, m.first_place FROM unnest($1::uuid[]) AS u(id) \
+     JOIN messages m ON m.id = ANY (ARRAY[u.id]) WHERE m.first_place IS NOT NULL";
+
+/// The places at which the messages first joined their ordering keys.
+pub(super) async fn key_places(
+    inner: &Inner,
+    ids: &[MessageId],
+    deadline: Instant,
+) -> Result<HashMap<MessageId, i64>, PgError> {
+    let query = || sqlx::query(SELECT_PLACES).bind(ids.iter().map(|id| id.0).collect::<Vec<_>>());
+    let rows = inner.reads.read("reading the places of messages", deadline, query).await?;
+    rows.iter().map(|row| Ok((row::message_id(row, "id")?, row::get(row, "first_place")?))).collect()
+}
+
 /// Reads one page, without attempts.
 pub(super) async fn list(
     inner: &Inner,

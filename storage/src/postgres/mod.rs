@@ -52,6 +52,7 @@ mod record;
 mod retention;
 mod row;
 mod saga_fence;
+mod schema_change;
 mod schema_v0_3;
 mod schema_v0_4;
 mod scratch;

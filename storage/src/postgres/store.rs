@@ -1,5 +1,6 @@
 //! The public interface of the store.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -139,6 +140,14 @@ impl MessageStore for Store {
         backlog::for_target(&self.inner.reads, target, self.inner.default_deadline())
             .await
             .map_err(PgError::into_read_error)
+    }
+
+    async fn key_places(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<HashMap<MessageId, i64>, StoreError> {
+        list::key_places(&self.inner, ids, deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {

@@ -176,7 +176,9 @@ async fn copy_script(connection: &mut SqliteConnection) -> Result<String, DbErro
     for (_, table, _) in schema.iter().filter(|(kind, ..)| kind == "table") {
         let filter = match table.as_str() {
             "messages" => "WHERE seq IN needed",
-            "attempts" => "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)",
+            "attempts" | "release_places" => {
+                "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)"
+            }
             _ => "",
         };
         statements.push(format!("INSERT INTO main.{table} SELECT * FROM live.{table} {filter}"));

@@ -23,7 +23,7 @@ use super::folder::DatabaseFolder;
 use super::table::deliveries::{self, DeliveryRow, UNREPORTED_ERROR};
 use super::table::idempotency::{self, KeyRow};
 use super::table::messages::{self, read_message, readable_id};
-use super::table::{self, archive, attempts, held};
+use super::table::{self, archive, attempts, held, release_places};
 use super::{column, database, repair};
 use crate::copy::{
     ArchivedRow, Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
@@ -186,10 +186,22 @@ impl Export {
             let Some(last) = self.read_batch(after, &mut batch).await? else { return Ok(batch) };
             if !batch.messages.is_empty() {
                 self.read_attempts(&mut batch).await?;
+                self.read_places(&mut batch).await?;
                 return Ok(batch);
             }
             after = last;
         }
+    }
+
+    async fn read_places(&mut self, batch: &mut Batch) -> Result<(), DbError> {
+        let keyed = batch.messages.iter().filter(|stored| stored.message.ordering_key.is_some());
+        let ids: Vec<_> = keyed.map(|stored| stored.message.id).collect();
+        let places = release_places::find(&mut self.connection, &ids).await?;
+
+        for stored in &mut batch.messages {
+            stored.first_place = places.get(&stored.message.id).copied();
+        }
+        Ok(())
     }
 
     /// Reads the next messages into `batch`, and returns the number of the last row; `None` if there are no more.
@@ -331,6 +343,7 @@ fn estimated_size(stored: &StoredMessage) -> usize {
 fn read(row: &SqliteRow) -> Result<(StoredMessage, Option<DeliveryRow>), DbError> {
     let message = read_message(row)?;
     let stored = StoredMessage {
+        first_place: None,
         seq: column::get(row, "seq")?,
         message,
         correlation_id: column::optional_text(row, "correlation_id")?,

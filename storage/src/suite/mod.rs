@@ -186,6 +186,7 @@ pub fn cases() -> Vec<Case> {
         order::a_message_behind_has_no_due_time_anywhere,
         order::a_head_and_its_successor_expire_in_one_sweep,
         order::a_held_message_takes_its_place_at_its_release,
+        order::the_first_place_follows_the_writes_and_outlasts_a_replay,
         order::random_operations_keep_the_order_of_a_plain_list,
         order::a_new_head_keeps_its_turn_before_later_messages,
         blocked_keys::a_strict_dead_letter_is_replayed_in_its_place_until_it_is_discarded,

@@ -163,6 +163,29 @@ pub(super) async fn a_held_message_takes_its_place_at_its_release(harness: &Harn
     Ok(())
 }
 
+pub(super) async fn the_first_place_follows_the_writes_and_outlasts_a_replay(
+    harness: &Harness,
+) -> CaseResult {
+    let one = harness.hold_keyed(1, "a").await?;
+    let two = harness.hold_keyed(2, "a").await?;
+    let nine = harness.send_keyed(9, "a").await?;
+    let (eight, seven) = (harness.keyed(8, "a")?, harness.keyed(7, "a")?);
+    let expected = [nine, eight.id, seven.id, two, one];
+    harness.accept_all(vec![eight, seven], AcceptMode::Atomic).await?;
+    harness.release_all(&[two, one]).await?;
+
+    let head = harness.claim_one(TARGET).await?;
+    harness.settle(&head.claim, SettleOutcome::Dead(DeadReason::Rejected), AttemptOutcome::Rejected).await?;
+    harness.store.replay(nine, harness.deadline()).await?;
+    harness.deliver(&harness.claim_one(TARGET).await?).await?;
+
+    let places = harness.store.key_places(&expected, harness.deadline()).await?;
+    let mut ids: Vec<_> = places.keys().copied().collect();
+    ids.sort_by_key(|id| places.get(id));
+    ensure_eq!(ids, expected, "the order of the places");
+    Ok(())
+}
+
 /// What a store should hold for one key.
 #[derive(Default)]
 struct PlainKey {

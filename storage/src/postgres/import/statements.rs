@@ -20,7 +20,7 @@ use crate::postgres::text::{self, Charset};
 static INSERT_MESSAGES: LazyLock<String> = LazyLock::new(|| {
     format!(
         include_str!("../sql/copy_messages.sql"),
-        message_arrays = messages::COLUMNS.arrays(10),
+        message_arrays = messages::COLUMNS.arrays(11),
         message_values = messages::COLUMNS.values("u"),
         message_columns = messages::COLUMNS.names(),
     )
@@ -57,6 +57,11 @@ fn database_millis(offset: ClockOffset, time: Option<Timestamp>) -> Option<i64> 
     time.map(|time| offset.to_database_millis(time))
 }
 
+/// Below all places that a sequence gives out. A user that may only write rows could not advance it.
+const fn copied_place(place: i64) -> i64 {
+    place - i64::MAX
+}
+
 /// Inserts messages with their state.
 pub(super) fn insert_messages(rows: &[StoredMessage], offset: ClockOffset) -> PgQuery {
     let message_rows: Vec<MessageRow<'_>> = rows.iter().map(MessageRow::from).collect();
@@ -69,7 +74,8 @@ pub(super) fn insert_messages(rows: &[StoredMessage], offset: ClockOffset) -> Pg
         .bind(array(rows, |row| row.error.as_deref().map(text::sanitize)))
         .bind(array(rows, |row| row.dead_reason.as_deref()))
         .bind(array(rows, |row| row.last_request))
-        .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb));
+        .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb))
+        .bind(array(rows, |row| row.first_place.map(copied_place)));
     messages::bind(query, &message_rows)
 }
 
@@ -122,8 +128,7 @@ impl<'a> DeliveryRow<'a> {
             error_message: error.as_deref().map(text::sanitize),
             bytes: message_bytes(stored),
             ordering_key: message.ordering_key.as_deref(),
-            // Below all places that the sequence gives out. A user that may only write rows could not advance it.
-            place: place.map(|place| place - i64::MAX),
+            place: place.map(copied_place),
             own_due: database_millis(offset, *own_due),
         }
     }

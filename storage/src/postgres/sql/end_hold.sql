@@ -18,6 +18,12 @@ opened AS (
         CASE WHEN g.deliver_at > m.now THEN NULL ELSE m.now + $3::int8 * interval '1 millisecond' END, g.bytes, g.ordering_key
     FROM gone g CROSS JOIN moment m WHERE g.reason IS NULL ORDER BY g.ordinal
 ),
+placed AS (
+    UPDATE messages m SET first_place = p.place
+    FROM (SELECT g.id, nextval('first_places') AS place FROM gone g
+          WHERE g.reason IS NULL AND g.ordering_key IS NOT NULL ORDER BY g.ordinal) AS p
+    WHERE m.id = ANY (ARRAY[p.id])
+),
 ended AS (
     UPDATE messages m SET status = 'cancelled', processed_at = n.now, error_message = g.reason
     FROM gone g CROSS JOIN moment n WHERE g.reason IS NOT NULL AND m.id = ANY (ARRAY[g.id])

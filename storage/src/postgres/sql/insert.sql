@@ -38,7 +38,7 @@ stored AS (
     SELECT {message_columns}, CASE WHEN f.risky_metadata THEN hub_jsonb(f.metadata_text) ELSE f.metadata_text::jsonb END,
         CASE WHEN f.held THEN 'held' WHEN f.open THEN 'pending' ELSE 'dead_letter' END,
         CASE WHEN f.backlog_error IS NOT NULL THEN m.now END, CASE WHEN f.backlog_error IS NOT NULL THEN 'backlog_full' END, f.backlog_error
-    FROM fresh f CROSS JOIN moment m
+    FROM fresh f CROSS JOIN moment m ORDER BY f.ordinal
     ON CONFLICT (id) DO NOTHING
     RETURNING id, target_service, status, processed_at
 ),

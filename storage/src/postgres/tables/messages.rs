@@ -132,6 +132,7 @@ impl<'a> From<&'a NewMessage> for MessageRow<'a> {
 impl<'a> From<&'a StoredMessage> for MessageRow<'a> {
     fn from(stored: &'a StoredMessage) -> Self {
         let StoredMessage {
+            first_place: _,
             message,
             correlation_id,
             deliver_at,

@@ -13,6 +13,7 @@ use crate::sqlite::command::{HoldDecision, PruneArchive, Sweep};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, renewed_too_old_at};
 use crate::sqlite::table::messages::RowUpdate;
+use crate::sqlite::table::release_places;
 
 /// Held messages that have expired.
 const SELECT_EXPIRED: &str = "SELECT h.id AS id FROM held h INDEXED BY held_end \
@@ -25,8 +26,32 @@ const PRUNE_ARCHIVE: &str = "DELETE FROM archive WHERE id IN (SELECT a.id FROM a
      WHERE a.ended_at < ?1 ORDER BY a.ended_at, a.id LIMIT +?2)";
 
 impl Applier<'_> {
-    /// Releases or drops a held message. Returns its status afterwards; `None` if there is no such message.
-    pub(super) fn end_hold(&mut self, decision: HoldDecision) -> Option<Status> {
+    /// Releases or drops held messages. Returns the status of each afterwards; `None` if there is no such message.
+    pub(super) async fn end_holds(
+        &mut self,
+        decisions: Vec<HoldDecision>,
+    ) -> Result<Vec<Option<Status>>, DbError> {
+        let mut statuses = Vec::with_capacity(decisions.len());
+        let mut places = Vec::new();
+        for decision in decisions {
+            let id = decision.message;
+            let was_held = self.status(id) == Some(Status::Held);
+            statuses.push(self.end_hold(decision));
+
+            if was_held
+                && let Some(position) = self.set.delivery(id).and_then(|delivery| delivery.position.as_ref())
+            {
+                places.push((id, position.place));
+            }
+        }
+
+        if self.is_v0_4() && !places.is_empty() {
+            release_places::insert(self.connection.transaction().await?.sql(), &places).await?;
+        }
+        Ok(statuses)
+    }
+
+    fn end_hold(&mut self, decision: HoldDecision) -> Option<Status> {
         let status = self.status(decision.message)?;
         match decision.drop_reason {
             _ if status != Status::Held => Some(status),

@@ -149,9 +149,7 @@ pub(super) async fn entries(
                     applier.prune_audit(old).await?;
                     Reply::Audited
                 }
-                Command::EndHold(hold_ends) => Reply::HoldsEnded(
-                    hold_ends.into_iter().map(|decision| applier.end_hold(decision)).collect(),
-                ),
+                Command::EndHold(hold_ends) => Reply::HoldsEnded(applier.end_holds(hold_ends).await?),
                 Command::Archive(ended) => {
                     applier.set.archived.extend(ended);
                     Reply::Archived

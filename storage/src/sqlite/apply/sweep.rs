@@ -14,7 +14,7 @@ use crate::sqlite::bulk::BulkStatement;
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::{deliveries, tombstones};
+use crate::sqlite::table::{deliveries, release_places, tombstones};
 
 static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
     format!(
@@ -132,6 +132,11 @@ impl Applier<'_> {
         let mut session = self.connection.transaction().await?;
         DELETE_ATTEMPTS.execute(session.sql(), old, |query, (_, id)| query.bind(blob(*id))).await?;
         DELETE_MESSAGES.execute(session.sql(), old, |query, (seq, _)| query.bind(*seq)).await?;
+        if self.is_v0_4() {
+            let ids: Vec<_> = old.iter().map(|(_, id)| *id).collect();
+            release_places::delete(session.sql(), &ids).await?;
+        }
+
         for (_, id) in old {
             self.set.remove(*id);
         }

@@ -15,7 +15,7 @@ use crate::sqlite::{database, repair};
 /// The tables that grow with history and that no other part of the scrub reads whole, each with its last column.
 const OTHER_TABLES: [(&str, &str); 3] =
     [("attempts", "response"), ("archive", "record"), ("audit", "reason")];
-const V0_4_TABLES: [(&str, &str); 1] = [("tombstones", "trimmed_until")];
+const V0_4_TABLES: [(&str, &str); 2] = [("tombstones", "trimmed_until"), ("release_places", "place")];
 
 impl Reader {
     /// Reads the list of free pages, and the pages of the tables that the rest of the scrub leaves out.

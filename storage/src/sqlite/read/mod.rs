@@ -32,6 +32,7 @@ use super::backup::{self, NeededHistory};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::record::with_attempts;
+use super::table::release_places;
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
 use super::{database, record};
@@ -111,6 +112,13 @@ impl Reader {
         let record = with_attempts(&mut transaction, id, self.damaged()).await?;
         transaction.commit().await.map_err(DbError::sql(during))?;
         Ok(record)
+    }
+
+    /// The places at which the messages first joined their ordering keys.
+    pub(super) async fn key_places(&self, ids: &[MessageId]) -> Result<HashMap<MessageId, i64>, DbError> {
+        let connection = self.up_to_date_pool().await?.acquire().await;
+        let mut connection = connection.map_err(DbError::sql("reading places"))?;
+        release_places::find(&mut connection, ids).await
     }
 
     /// Those of the messages that exist and are intact, by id. Like [`Self::record`], this forces no commit.

@@ -10,7 +10,7 @@ mod scrub;
 mod service;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -245,6 +245,10 @@ impl MessageStore for Store {
 
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
         Ok(self.inner.ports.reader.backlog(target).await?)
+    }
+
+    async fn key_places(&self, ids: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
+        Ok(self.inner.ports.reader.key_places(ids).await?)
     }
 
     async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {

@@ -18,6 +18,7 @@ pub(super) mod idempotency;
 pub(super) mod key_locks;
 pub(super) mod machine;
 pub(super) mod messages;
+pub(super) mod release_places;
 pub(super) mod retention;
 pub(super) mod tombstones;
 

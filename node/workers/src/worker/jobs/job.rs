@@ -179,7 +179,7 @@ impl<'a> JobRunner<'a> {
             has_keys && job.spec.action.fills_backlog() && self.ports.state.borrow().formats >= Formats::V0_4;
         let start = match (keeps_order, has_dead_heads) {
             (false, _) => JobCursor::default(),
-            (true, false) => JobCursor::IN_ORDER,
+            (true, false) => JobCursor::KEYED,
             (true, true) => JobCursor::DEAD_HEADS,
         };
         Ok((matched.len() as u64, start))

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, scan};
+use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, ScanPage, scan};
 use hub_core::message::{Message, Status};
 use hub_core::port::{Consistency, Scheduled, StoreError};
 
@@ -21,6 +21,9 @@ use super::job::{CALL_TIMEOUT, MAX_PAGE_SIZE};
 
 /// Minimum messages to read at once.
 const MIN_READ_SIZE: u32 = 100;
+/// Most messages that are read one by one within one timeout.
+const MAX_SINGLE_READS: u32 = 250;
+
 /// How many batches without a match are read before the job reports its position.
 const MAX_EMPTY_READS: usize = 20;
 /// A job that cancels ends after this many passes in a row without a match. One pass misses a message whose attempt ends between
@@ -54,6 +57,8 @@ pub(super) struct PageReader<'a> {
     passes_since_match: u8,
     /// The keys of the messages in the last page.
     keys: HashMap<MessageId, Option<TargetKey>>,
+    /// Read when a cursor first needs it.
+    key_order: Option<KeyOrder>,
 }
 
 /// A page that is being filled.
@@ -74,7 +79,13 @@ struct PageBuilder<'a> {
 
 impl<'a> PageReader<'a> {
     pub(super) fn new(ports: &'a Ports) -> Self {
-        Self { ports, scheduled: HashMap::new(), passes_since_match: 0, keys: HashMap::new() }
+        Self {
+            ports,
+            scheduled: HashMap::new(),
+            passes_since_match: 0,
+            keys: HashMap::new(),
+            key_order: None,
+        }
     }
 
     /// Splits the job's current page into sequences that may run in parallel. Messages that join the same key share one.
@@ -177,8 +188,7 @@ impl<'a> PageReader<'a> {
         let limit = spec.per_second.clamp(MIN_READ_SIZE, MAX_PAGE_SIZE);
         let items_before = builder.items.len();
         for _ in 0..MAX_EMPTY_READS {
-            let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
-            let found = scan(&*self.ports.store, &spec, cursor, limit, deadline).await?;
+            let found = self.scan(builder.job, &spec, cursor, limit).await?;
             for record in &found.records {
                 let message = &record.message;
                 if record.status == Status::Delivering {
@@ -209,6 +219,28 @@ impl<'a> PageReader<'a> {
         }
         builder.has_more = true;
         Ok(Some(cursor))
+    }
+
+    /// Reads the next part of the job's messages, which `spec` may narrow to one target.
+    async fn scan(
+        &mut self,
+        job: &Job,
+        spec: &JobSpec,
+        cursor: JobCursor,
+        limit: u32,
+    ) -> Result<ScanPage, StoreError> {
+        let Ports { store, clock, .. } = self.ports;
+        if cursor.list != JobCursor::KEYED.list {
+            return scan(&**store, spec, cursor, limit, clock.instant() + CALL_TIMEOUT).await;
+        }
+
+        let order = match &mut self.key_order {
+            Some(order) => order,
+            unread => unread.insert(read_key_order(self.ports, job).await?),
+        };
+        order
+            .scan(&**store, spec, cursor.after, limit.min(MAX_SINGLE_READS), clock.instant() + CALL_TIMEOUT)
+            .await
     }
 
     /// Reserves space for a message; `false` if its target has none.
@@ -254,4 +286,16 @@ impl<'a> PageReader<'a> {
         builder.budgets.insert(target.clone(), budget);
         Ok(budget)
     }
+}
+
+async fn read_key_order(ports: &Ports, job: &Job) -> Result<KeyOrder, StoreError> {
+    let mut order = KeyOrder::default();
+    let mut next = Some(JobCursor::KEYED);
+    while let Some(cursor) = next.filter(|cursor| cursor.list == JobCursor::KEYED.list) {
+        let deadline = ports.clock.instant() + CALL_TIMEOUT;
+        let found = scan(&*ports.store, &job.spec, cursor, MAX_PAGE_SIZE, deadline).await?;
+        order.extend(&*ports.store, &found.records, deadline).await?;
+        next = found.next;
+    }
+    Ok(order)
 }

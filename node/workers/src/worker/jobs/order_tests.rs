@@ -109,6 +109,25 @@ async fn a_replay_keeps_the_order_of_publications_across_pages_and_failures() {
 }
 
 #[tokio::test]
+async fn a_replay_keeps_the_order_although_each_message_has_an_earlier_time_than_the_last() {
+    let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+    let mut messages = Vec::new();
+    for number in (0..8).rev() {
+        messages.push(update(&embedded, number));
+        embedded.clock.advance(Duration::from_millis(5));
+    }
+    for message in messages.into_iter().rev() {
+        embedded.accept(message).await;
+    }
+    let rejected = drain(&embedded, REJECTED).await;
+    assert!(rejected.is_sorted_by(|one, next| one.id > next.id));
+
+    run_job(&embedded, Action::Replay, &[], BacklogLimits::NONE).await;
+
+    assert_eq!(numbers(&drain(&embedded, SettleOutcome::Delivered).await), Vec::from_iter(0..8));
+}
+
+#[tokio::test]
 async fn a_resend_by_ids_keeps_the_order_and_the_schedule() {
     let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
     let run =

@@ -1,6 +1,6 @@
 //! Jobs over a store in memory, whose node dies wherever the test wants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -182,6 +182,10 @@ impl MessageStore for FakeStore {
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
         let depth = if *target == stock() { self.depth.load(Ordering::SeqCst) } else { 0 };
         Ok(Backlog { depth, ..Backlog::default() })
+    }
+
+    async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
+        Ok(HashMap::new())
     }
 
     async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {

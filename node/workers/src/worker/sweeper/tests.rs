@@ -1,6 +1,6 @@
 //! The sweeper, with a store that only counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -103,6 +103,10 @@ impl MessageStore for FakeStore {
     async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
         never()
     }
+    async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
+        never()
+    }
+
     async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
         never()
     }

@@ -1,5 +1,6 @@
 //! The part of a message store that makes retries due, over the queue in memory.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,10 @@ impl MessageStore for Store {
     async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
         never()
     }
+    async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
+        never()
+    }
+
     async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
         never()
     }
