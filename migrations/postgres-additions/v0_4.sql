@@ -23,6 +23,13 @@ CREATE TABLE markers (
     complete_until timestamptz NOT NULL
 ) WITH (fillfactor = 20);
 
+-- The servers that markers were written to, known by the time of their start. A failover can lose the writes after the last
+-- marker, so nothing from before `primary_since` is certain to be complete.
+CREATE TABLE servers (
+    started_at    timestamptz PRIMARY KEY,
+    primary_since timestamptz NOT NULL
+);
+
 -- The ordering keys that wait for a message which is no longer open. They get no new head.
 CREATE TABLE key_locks (
     id           uuid             PRIMARY KEY,
@@ -98,7 +105,7 @@ BEGIN
         SELECT r.rolname FROM pg_class c CROSS JOIN aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a
         JOIN pg_roles r ON r.oid = a.grantee WHERE c.oid = 'messages'::regclass AND a.privilege_type = 'INSERT'
     LOOP
-        EXECUTE format('GRANT SELECT, INSERT, UPDATE ON markers TO %I', writer);
+        EXECUTE format('GRANT SELECT, INSERT, UPDATE ON markers, servers TO %I', writer);
         EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON key_locks TO %I', writer);
     END LOOP;
 END $$;

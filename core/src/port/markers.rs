@@ -34,7 +34,11 @@ pub trait MarkerStore: Send + Sync + 'static {
     /// Looks for a marker. Fails on a standby, which may still get it.
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError>;
 
-    /// A number that changes whenever any node accepts, claims or ends a message.
+    /// When this server got its first marker after a failover or a restart; `None` if it has none yet. Earlier writes may be lost
+    /// although no marker is.
+    async fn primary_since(&self, deadline: Instant) -> Result<Option<Timestamp>, StoreError>;
+
+    /// A number that changes whenever any node accepts, claims or ends a message, and with the server.
     async fn change_token(&self, deadline: Instant) -> Result<i64, StoreError>;
 }
 

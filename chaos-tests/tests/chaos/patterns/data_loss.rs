@@ -46,6 +46,8 @@ fn an_asynchronous_failover_is_reported_and_does_no_harm_to_sagas_and_transactio
         })
         .await?;
 
+        an_attempt_lost_after_the_last_marker_is_compensated(&api, &postgres).await?;
+
         // No marker shows this loss.
         let unnoticed = begin(&api).await?;
         postgres.sql("WITH gone AS (DELETE FROM held RETURNING id) DELETE FROM messages WHERE id IN (SELECT id FROM gone)").await?;
@@ -143,6 +145,30 @@ async fn verify_sagas(api: &Api, lost: &LostWork) -> anyhow::Result<()> {
     api.call(Method::POST, &format!("{}/retry", lost.open_saga), None).await?.success()?;
     consume(api, "courier", "do").await?;
     reaches(api, &lost.open_saga, "completed").await
+}
+
+/// No test can time a failover between a claim and the next marker, so this leaves the rows as such a failover would.
+async fn an_attempt_lost_after_the_last_marker_is_compensated(
+    api: &Api,
+    postgres: &Server,
+) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        postgres.sql("SELECT count(*) FROM servers").await? == "2",
+        "the real failover was not noticed"
+    );
+
+    let never_sent = start_saga(api, &["billing"]).await?;
+    api.call(Method::POST, &format!("{never_sent}/abort"), None).await?.success()?;
+    reaches(api, &never_sent, "compensated").await?;
+
+    let saga = start_saga(api, &["billing"]).await?;
+    postgres.sql("UPDATE servers SET started_at = started_at - interval '1 day'").await?;
+    api.call(Method::POST, &format!("{saga}/abort"), None).await?.success()?;
+    wait::until("the action has given way to its compensation", DELIVERY_TIMEOUT, async || {
+        let open = api.get("/messages?target_service=billing&message_type=undo&status=pending").await?;
+        Ok(open.pointer("/items/0").map(drop))
+    })
+    .await
 }
 
 fn expect_gone(response: &ApiResponse) -> anyhow::Result<()> {

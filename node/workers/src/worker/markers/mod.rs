@@ -3,11 +3,12 @@
 
 mod writer;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::control::{Command, DatabaseCommand, Formats};
 use hub_core::id::MessageId;
-use hub_core::port::StoreError;
+use hub_core::port::{MarkerStore, StoreError};
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
@@ -23,6 +24,7 @@ pub struct Markers(Option<Shared>);
 #[derive(Clone)]
 struct Shared {
     ports: Ports,
+    store: Arc<dyn MarkerStore>,
     /// How long the store keeps messages that have ended.
     retention: Reloadable<Duration>,
     /// A request that fails is dropped.
@@ -52,6 +54,14 @@ impl Markers {
             Ok(Ok(())) => Ok(()),
             _ => Err(failed()),
         }
+    }
+
+    /// Whether a failover may have lost writes since `time` that no marker covered yet.
+    pub(super) async fn may_lack_writes_since(&self, time: Timestamp) -> Result<bool, StoreError> {
+        let Some(shared) = self.active() else { return Ok(false) };
+
+        let primary_since = shared.store.primary_since(shared.ports.deadline()).await?;
+        Ok(primary_since.is_none_or(|since| time <= since))
     }
 
     /// Reports the messages of transactions that the store does not have, each with the time of its decision. A held message

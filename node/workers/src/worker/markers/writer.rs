@@ -25,7 +25,6 @@ const LOOKUP_BATCH: usize = 1_000;
 /// See the module.
 pub struct MarkerWriter {
     shared: Shared,
-    store: Arc<dyn MarkerStore>,
     ids: Arc<dyn IdSource>,
     requests: Mutex<mpsc::UnboundedReceiver<oneshot::Sender<()>>>,
 }
@@ -50,11 +49,8 @@ impl MarkerWriter {
         )?))?;
 
         let (requests, receiver) = mpsc::unbounded_channel();
-        let shared = Shared { ports, retention, requests };
-        Ok((
-            Self { shared: shared.clone(), store, ids, requests: Mutex::new(receiver) },
-            Markers(Some(shared)),
-        ))
+        let shared = Shared { ports, store, retention, requests };
+        Ok((Self { shared: shared.clone(), ids, requests: Mutex::new(receiver) }, Markers(Some(shared))))
     }
 
     async fn lead(&self) {
@@ -85,11 +81,11 @@ impl MarkerWriter {
             // An idle database gets no new marker, so that it cannot lose one.
             let mut is_needed = !waiting.is_empty();
             if !is_needed {
-                let changes = self.store.change_token(ports.deadline()).await?;
+                let changes = self.shared.store.change_token(ports.deadline()).await?;
                 is_needed = marked_changes.replace(changes) != Some(changes);
             }
 
-            if is_needed && self.store.write_marker(previous, marker, ports.deadline()).await? {
+            if is_needed && self.shared.store.write_marker(previous, marker, ports.deadline()).await? {
                 ports.propose(Command::Database(DatabaseCommand::Marked { previous, marker })).await?;
                 previous = Some(marker);
                 marker.sequence += 1;
@@ -100,7 +96,7 @@ impl MarkerWriter {
                 }
             } else if let Some(newest) = previous
                 && let MarkerStatus::Missing { since } =
-                    self.store.find_marker(newest, ports.deadline()).await?
+                    self.shared.store.find_marker(newest, ports.deadline()).await?
             {
                 return self.report_rewind(newest, since).await;
             }
@@ -117,7 +113,7 @@ impl MarkerWriter {
         self.report_lost_messages(since).await?;
 
         let marker = Marker { writer: self.ids.request_id().0, sequence: 1 };
-        self.store.write_marker(None, marker, ports.deadline()).await?;
+        self.shared.store.write_marker(None, marker, ports.deadline()).await?;
         hub_failpoint::hit("rewind_found");
         ports.propose(Command::Database(DatabaseCommand::Rewound { lost, marker, since })).await
     }
