@@ -220,3 +220,18 @@ async fn jobs_need_the_right_and_the_formats_and_room() {
         .expect(429)
         .rejected(code::TOO_MANY_JOBS);
 }
+
+#[tokio::test]
+async fn the_preview_of_a_resend_says_when_the_history_is_shorter_than_its_filter() {
+    let harness = Harness::with(|options| options.retention = std::time::Duration::from_secs(3_600));
+    let minutes_ago =
+        |minutes: i64| json!(hub_core::time::Timestamp::from_millis(crate::fakes::NOW_MS - minutes * 60_000));
+
+    for (minutes, expected) in [(61, minutes_ago(60)), (59, json!(null))] {
+        let job =
+            json!({"action": "resend", "dry_run": true, "filter": {"created_after": minutes_ago(minutes)}});
+        let preview = harness.call(Call::post("/api/v1/messages/jobs").admin().json(&job)).await.expect(200);
+
+        assert_eq!(preview.json()["history_since"], expected);
+    }
+}

@@ -71,6 +71,7 @@ struct Preview {
     #[serde(default)]
     excluded: Vec<Exclusion>,
     cutoff: Option<String>,
+    history_since: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -110,6 +111,12 @@ pub(crate) async fn run(
     for Exclusion { explanation, count } in &preview.excluded {
         output::note(&format!("left out: {}, {explanation}", kind.count(*count, false)));
     }
+    if let Some(since) = &preview.history_since {
+        output::note(&format!(
+            "warning: the history begins at {since}; a message that ended earlier cannot be resent"
+        ));
+    }
+
     let matches_none = preview.matched == 0 && !preview.more;
     if let Some(service) = request.filter.service.as_ref().filter(|_| matches_none) {
         unregistered::check(client, service).await;
@@ -184,8 +191,15 @@ mod tests {
         assert_eq!(JobKind::Messages.count(0, false), "0 messages");
         assert_eq!(JobKind::DeadLetters.count(10_000, true), "more than 10000 dead letters");
         let describe = |matched, more| {
-            Preview { excluded: Vec::new(), cutoff: None, matched, more, newest: Vec::new() }
-                .describe(JobKind::DeadLetters, ["matches", "match"])
+            Preview {
+                excluded: Vec::new(),
+                cutoff: None,
+                history_since: None,
+                matched,
+                more,
+                newest: Vec::new(),
+            }
+            .describe(JobKind::DeadLetters, ["matches", "match"])
         };
         assert_eq!(describe(1, false), "1 dead letter matches");
         assert_eq!(describe(2, false), "2 dead letters match");

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use axum::response::Response;
-use hub_core::job::{Exclusion, JobCursor, JobSpec, scan};
+use hub_core::job::{Action, Exclusion, JobCursor, JobSpec, scan};
 use hub_core::message::Record;
+use hub_core::time::Timestamp;
 
 use super::view::{JobExclusion, JobPreview};
 use crate::extract::Caller;
@@ -61,5 +62,15 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
             })
             .collect(),
         cutoff: spec.selector.before.map_or(now, |before| before.min(now)),
+        history_since: exceeded_history(hub, spec),
     })
+}
+
+/// Where the history begins, if a resend asks for earlier messages.
+fn exceeded_history(hub: &Hub, spec: &JobSpec) -> Option<Timestamp> {
+    let after = spec.selector.after.filter(|_| spec.action == Action::Resend)?;
+
+    let measured = hub.cluster.status().store.and_then(|store| store.history_since);
+    let since = measured.unwrap_or_else(|| spec.started_at.minus(hub.options.get().retention));
+    (after < since).then_some(since)
 }

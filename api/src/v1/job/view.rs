@@ -124,6 +124,10 @@ pub struct JobPreview<'a> {
     /// Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this preview.
     #[schema(value_type = String, format = DateTime)]
     pub cutoff: Timestamp,
+    /// Set if the filter of a resend reaches further back than the history. Messages that ended before this time are deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub history_since: Option<Timestamp>,
 }
 
 /// Messages that a job leaves alone for one reason.
