@@ -23,12 +23,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::Access;
+use crate::extract::Caller;
 use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::problem::Problem;
 use crate::request_log::RequestLog;
 use crate::traffic::Traffic;
+use crate::v1::consumer::AuditQuota;
+use crate::wait_slots::{WaitSlot, WaitSlots};
 
 /// The control group, to which the API proposes commands.
 pub type ControlGroup = Arc<dyn Replicator<control::Command, control::Reply>>;
@@ -99,10 +102,6 @@ pub struct Ports {
     pub options: Reloadable<Options>,
 }
 
-/// The slot of a client that waits for changes. The reference count is the number of slots in use.
-#[derive(Clone, Default)]
-pub(crate) struct WatchSlot(Arc<()>);
-
 /// The state behind every handler.
 pub struct Hub {
     pub(crate) store: Arc<dyn MessageStore>,
@@ -133,7 +132,9 @@ pub struct Hub {
     pub(crate) options: Reloadable<Options>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) request_log: RequestLog,
-    watches: WatchSlot,
+    pub(crate) watches: WaitSlots,
+    pub(crate) long_polls: WaitSlots,
+    pub(crate) consumer_audit: AuditQuota,
     shutdown: ShutdownNotice,
     pub(crate) traffic: Traffic,
     pub(crate) load: Arc<LoadShedder>,
@@ -175,7 +176,9 @@ impl Hub {
             tracer: ports.tracer,
             registry: ports.registry,
             request_log: RequestLog::new(ports.options.clone()),
-            watches: WatchSlot::default(),
+            watches: WaitSlots::default(),
+            long_polls: WaitSlots::default(),
+            consumer_audit: AuditQuota::default(),
             shutdown: ShutdownNotice::default(),
             traffic: Traffic::default(),
             options: ports.options,
@@ -206,13 +209,8 @@ impl Hub {
     }
 
     /// A slot for a client that waits for changes; refused if none is free.
-    pub(crate) fn acquire_watch_slot(&self) -> Result<WatchSlot, Problem> {
-        let options = self.options.get();
-        // Waiting clients must not use up the limit on requests in flight.
-        let max = options.max_watches.min(options.max_in_flight / 2);
-        let slot = self.watches.clone();
-        // The hub itself holds one reference.
-        if Arc::strong_count(&slot.0) <= max + 1 {
+    pub(crate) fn acquire_watch_slot(&self, caller: &Caller) -> Result<WaitSlot, Problem> {
+        if let Some(slot) = self.watches.acquire(caller, self.options.get().watch_limit()) {
             return Ok(slot);
         }
         self.metrics.rejected("watches");
@@ -413,6 +411,11 @@ impl StateWatcher {
     /// The current state.
     pub(crate) fn current(&self) -> State {
         self.state.borrow().clone()
+    }
+
+    /// Reads the current state without a clone. The next state waits for `read`.
+    pub(crate) fn with<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.state.borrow())
     }
 
     /// The current state, and a log index at or after the last change of this part. Nodes may give different indexes for the

@@ -23,12 +23,13 @@ mod startup;
 mod swagger;
 mod traffic;
 pub mod v1;
+mod wait_slots;
 mod webhook;
 
 pub use extract::SESSION_COOKIE;
 pub use hub::{ControlGroup, ControlView, Hub, Ports, ShutdownNotice, UrlPolicy};
 pub use metrics::Metrics;
-pub use options::{Options, Rates};
+pub use options::Options;
 pub use router::{document, router};
 pub use server::{Server, ServerOptions};
 pub use startup::{WaitReason, serve_startup};

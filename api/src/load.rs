@@ -83,11 +83,11 @@ impl LoadShedder {
         (InFlight(Arc::clone(self)), before < self.options.get().max_in_flight)
     }
 
-    /// Stops counting a request that waits for a message; `None` if as many wait as may be in flight.
-    pub(crate) fn begin_wait(self: &Arc<Self>) -> Option<WaitSlot> {
-        let before = self.waiting.fetch_add(1, Ordering::Relaxed);
+    /// Stops counting a request while it waits for a message.
+    pub(crate) fn begin_wait(self: &Arc<Self>) -> IdleRequest {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
         self.gauge.dec();
-        Some(WaitSlot(Arc::clone(self))).filter(|_| before < self.options.get().max_in_flight)
+        IdleRequest(Arc::clone(self))
     }
 
     /// Reserves memory for a body, and says whether it is within the limit.
@@ -123,9 +123,9 @@ impl Drop for InFlight {
 
 /// A request that waits for a message.
 #[derive(Debug)]
-pub(crate) struct WaitSlot(Arc<LoadShedder>);
+pub(crate) struct IdleRequest(Arc<LoadShedder>);
 
-impl Drop for WaitSlot {
+impl Drop for IdleRequest {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
         self.0.gauge.inc();

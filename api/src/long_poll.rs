@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use axum::response::Response;
 use hub_core::error::code;
 
-use crate::extract::HalfClose;
+use crate::extract::{Caller, HalfClose};
 use crate::hub::Hub;
-use crate::load::WaitSlot;
+use crate::load::IdleRequest;
 use crate::problem::Problem;
+use crate::wait_slots::WaitSlot;
 
 /// The longest wait, in seconds.
 pub(crate) const MAX_WAIT_SECONDS: u32 = 60;
@@ -26,24 +27,31 @@ pub(crate) struct LongPoll<'a> {
     half_close: HalfClose,
     started: Instant,
     wait: Duration,
-    _slot: Option<WaitSlot>,
+    _slot: Option<(WaitSlot, IdleRequest)>,
 }
 
 impl<'a> LongPoll<'a> {
     /// Begins a wait of at most `seconds`; refused if too many requests wait already.
-    pub(crate) fn begin(hub: &'a Hub, half_close: HalfClose, seconds: u32) -> Result<Self, Problem> {
+    pub(crate) fn begin(
+        hub: &'a Hub,
+        caller: &'a Caller,
+        half_close: HalfClose,
+        seconds: u32,
+    ) -> Result<Self, Problem> {
         let refuse = || {
             hub.metrics.rejected("waiters");
             let detail = "too many requests are waiting for messages on this node";
             Problem::new(code::OVERLOADED, detail).retry_after(Duration::from_secs(1))
         };
-        let slot = (seconds > 0).then(|| hub.load.begin_wait().ok_or_else(refuse)).transpose()?;
+        let acquire = || hub.long_polls.acquire(caller, hub.options.get().max_in_flight).ok_or_else(refuse);
+        let slot = (seconds > 0).then(acquire).transpose()?;
+
         Ok(Self {
             hub,
             half_close,
             started: hub.clock.instant(),
             wait: Duration::from_secs(seconds.into()),
-            _slot: slot,
+            _slot: slot.map(|slot| (slot, hub.load.begin_wait())),
         })
     }
 

@@ -2,18 +2,9 @@
 
 use std::time::Duration;
 
-use hub_core::limit::Rate;
+use hub_core::limit::Rates;
 use hub_core::message::Limits;
 use hub_core::port::BacklogLimits;
-
-/// Rate limits on messages; `None` means unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rates {
-    /// For each caller, over all its messages.
-    pub caller: Option<Rate>,
-    /// For each target, over all senders.
-    pub target: Option<Rate>,
-}
 
 /// Limits, timeouts and access without a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +56,13 @@ pub struct Options {
     pub log_requests: bool,
     /// This software's version, as `/health` and the OpenAPI document show it.
     pub version: String,
+}
+
+impl Options {
+    /// Clients that wait for changes must not use up the limit on requests in flight.
+    pub(crate) fn watch_limit(&self) -> usize {
+        self.max_watches.min(self.max_in_flight / 2)
+    }
 }
 
 impl Default for Options {

@@ -246,6 +246,7 @@ impl From<schedule::Refused> for Problem {
             R::Foreign => problem(code::FOREIGN_SERVICE).required_scope(Scope::MessagesAdmin),
             R::TooMany => problem(code::TOO_MANY_SCHEDULES),
             R::TooManyFirings => problem(code::OVERLOADED).retry_after(RETRY_AFTER_SLOW),
+            R::DisabledByOperator => problem(code::SCOPE).required_scope(Scope::MessagesAdmin),
             R::RestoreHold => problem(code::UNSAFE),
         }
     }

@@ -49,6 +49,7 @@ const ITEM: &[Column] = &[
     ("its status", "/last_run/status"),
     ("last skipped", "/last_skip/scheduled_at"),
     ("why", "/last_skip/reason"),
+    ("disabled by an operator", "/disabled_by_operator"),
 ];
 
 /// Send messages at fixed times.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use crate::id::ServiceName;
+use crate::time::Timestamp;
 
 /// One permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -85,7 +86,7 @@ impl FromStr for Scope {
 }
 
 /// A verified caller.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
     /// The token's subject, verbatim.
     pub subject: String,
@@ -95,6 +96,8 @@ pub struct Principal {
     pub no_service_reason: Option<String>,
     /// The token's scopes.
     pub scopes: BTreeSet<Scope>,
+    /// Set if a topic has or had the name of its service: see [`State::publications_until`](crate::control::State::publications_until).
+    pub publications_until: Option<Timestamp>,
 }
 
 impl Principal {
@@ -108,6 +111,12 @@ impl Principal {
     #[must_use]
     pub fn is_service(&self, service: &ServiceName) -> bool {
         self.service.as_ref() == Some(service)
+    }
+
+    /// Whether a message that was sent to `target` at this time is for the caller, and not for a topic of the same name.
+    #[must_use]
+    pub fn is_target(&self, target: &ServiceName, sent_at: Timestamp) -> bool {
+        self.is_service(target) && self.publications_until.is_none_or(|until| sent_at > until)
     }
 
     /// Whether the caller may send messages as `service`.

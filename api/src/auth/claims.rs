@@ -65,8 +65,8 @@ impl ClaimNames {
         Some(Principal {
             subject: subject.to_owned(),
             service,
-            no_service_reason: None,
             scopes: self.scopes(claims),
+            ..Principal::default()
         })
     }
 

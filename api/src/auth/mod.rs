@@ -30,9 +30,8 @@ impl Access {
     pub fn open() -> Self {
         Self::Open(Arc::new(Principal {
             subject: "anonymous".to_owned(),
-            service: None,
-            no_service_reason: None,
             scopes: BTreeSet::from(Scope::ALL),
+            ..Principal::default()
         }))
     }
 }

@@ -47,9 +47,13 @@ impl Caller {
         };
         let token = token.ok_or_else(no_token)?;
         let verified = verifier.verify(token, hub.clock.wall());
-        let principal = verified.map_err(|error| token_problem(error, token))?;
+        let mut principal = verified.map_err(|error| token_problem(error, token))?;
         if let Some(slot) = parts.extensions.get::<CallerSlot>() {
             slot.set(&principal);
+        }
+
+        if let Some(until) = hub.view.with(|state| state.publications_until(principal.service.as_ref()?)) {
+            Arc::make_mut(&mut principal).publications_until = Some(until);
         }
         Ok(Self(principal))
     }
@@ -124,14 +128,16 @@ impl Caller {
 
     /// Whether the message exists for the caller: it sees all, or is its sender or target.
     pub(crate) fn can_see(&self, message: &Message) -> bool {
-        self.can_see_all() || self.0.is_service(&message.sender) || self.0.is_service(&message.target)
+        self.can_see_all()
+            || self.0.is_service(&message.sender)
+            || self.0.is_target(&message.target, message.created_at)
     }
 
     /// Whether the caller may see what the message says, too. Its target may only once it is released.
     pub(crate) fn can_read_content(&self, record: &Record) -> bool {
         let message = &record.message;
         let is_party = self.0.is_service(&message.sender)
-            || (self.0.is_service(&message.target) && !record.may_be_unreleased());
+            || (self.0.is_target(&message.target, message.created_at) && !record.may_be_unreleased());
         self.0.has_scope(Scope::MessagesAdmin) || (self.0.has_scope(Scope::MessagesRead) && is_party)
     }
 }

@@ -32,8 +32,11 @@ pub(crate) const HUB_CONSISTENCY: HeaderName = HeaderName::from_static("hub-cons
 /// `Hub-Known-Leader`: the leader of `control`, as this node knows.
 pub(crate) const HUB_KNOWN_LEADER: HeaderName = HeaderName::from_static("hub-known-leader");
 
-/// Maximum length of an operator's name, and of a reason, in an audit record, in bytes.
+/// Maximum length of an operator's name, and of the reason that is stored with a change, in bytes.
 const MAX_AUDIT_TEXT_BYTES: usize = 200;
+/// The audit log and the node's log keep this much of `Hub-Reason`.
+const MAX_REASON_CHARS: usize = 500;
+
 /// How long a response waits for the audit log.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -128,7 +131,9 @@ impl FromRequestParts<Arc<Hub>> for ChangeRequest {
         let headers = parts.headers.clone();
         let method = parts.method.clone();
         let uri = parts.uri.clone();
-        let reason = headers.get("hub-reason").map(|reason| decode_header(reason).into());
+        let reason = headers
+            .get("hub-reason")
+            .map(|reason| decode_header(reason).chars().take(MAX_REASON_CHARS).collect::<String>().into());
         Ok(Self { caller, headers, reason, method, uri, resource: OnceLock::new() })
     }
 }
@@ -219,7 +224,7 @@ impl ChangeRequest {
         done
     }
 
-    fn audit_record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
+    pub(super) fn audit_record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
         let now = hub.clock.now();
         let actor = self.actor();
         let reason = self.reason.clone();
@@ -296,7 +301,6 @@ impl ChangeResult {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::fmt::{Debug, Write};
 
     use hub_core::access::Principal;
@@ -339,12 +343,7 @@ mod tests {
     #[test]
     fn the_log_names_what_was_changed() {
         let subject = "ann".to_owned();
-        let caller = Caller(Arc::new(Principal {
-            subject,
-            service: None,
-            no_service_reason: None,
-            scopes: BTreeSet::new(),
-        }));
+        let caller = Caller(Arc::new(Principal { subject, ..Principal::default() }));
         let change = ChangeRequest {
             caller,
             headers: HeaderMap::new(),

@@ -17,10 +17,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::control::{read, set_revision_headers};
-use crate::extract::{HalfClose, Params};
-use crate::hub::{Hub, StateWatcher, WatchSlot, WatchTopic};
+use crate::extract::{Caller, HalfClose, Params};
+use crate::hub::{Hub, StateWatcher, WatchTopic};
 use crate::problem::Problem;
 use crate::sse::accepts_event_stream;
+use crate::wait_slots::WaitSlot;
 
 /// Default wait of a long poll.
 const DEFAULT_WAIT: u32 = 30;
@@ -76,13 +77,14 @@ impl WatchQuery {
 /// wait is over. With `Accept: text/event-stream`, the client gets every change from then on.
 pub(crate) async fn watch<W: WatchSource>(
     hub: &Arc<Hub>,
+    caller: Caller,
     headers: &HeaderMap,
     half_close: HalfClose,
     query: WatchQuery,
     source: W,
 ) -> Result<Response, Problem> {
     let streams = accepts_event_stream(headers);
-    let slot = hub.acquire_watch_slot()?;
+    let slot = hub.acquire_watch_slot(&caller)?;
     read(hub, query.consistency).await?;
     let last = headers.get(LAST_EVENT_ID).filter(|_| streams).and_then(|value| value.to_str().ok());
     let since = last.and_then(|text| text.parse().ok()).or(query.index);
@@ -124,7 +126,7 @@ struct Watcher<W> {
     since: Option<u64>,
     /// The index of the client's last list, as far as this node knows.
     last_sent: Option<u64>,
-    _slot: WatchSlot,
+    _slot: WaitSlot,
 }
 
 /// How a wait ended.

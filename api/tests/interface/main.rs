@@ -52,6 +52,7 @@ mod server;
 mod service_options;
 mod services;
 mod stats;
+mod teams;
 mod topics;
 mod transactions;
 mod unreleased;

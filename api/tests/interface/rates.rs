@@ -3,10 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hub_api::Rates;
 use hub_core::access::Scope;
 use hub_core::error::code;
-use hub_core::limit::Rate;
+use hub_core::limit::{Rate, Rates};
 use hub_core::message::{Record, Status};
 use hub_core::port::StoreError;
 use hub_core::time::Timestamp;

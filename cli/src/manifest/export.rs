@@ -21,7 +21,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let registry = Registry::read(&args.client.client()?).await?;
-    let manifest = to_manifest(&registry, args.label);
+    let mut manifest = to_manifest(&registry, args.label);
     if let Some(hidden) = registry
         .schedules
         .values()
@@ -32,20 +32,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             hidden.name
         )));
     }
-    let services =
-        registry.services.values().filter(|one| one.is_inexact && manifest.services.contains_key(&one.name));
-    let schedules = registry
-        .schedules
-        .values()
-        .filter(|one| one.is_inexact && manifest.schedules.contains_key(&one.name));
-    if let Some(name) =
-        services.map(|one| one.name.as_str()).chain(schedules.map(|one| one.name.as_str())).next()
-    {
-        return Err(Failure::Usage(format!(
-            "a manifest would change the content or the metadata of {name}, such as a very long number: make that a string, or \
-             export the others with --label"
-        )));
-    }
+    leave_out_inexact(&mut manifest, &registry)?;
     if let Some(label) = manifest.label.as_ref().filter(|_| manifest.is_empty()) {
         return Err(Failure::Usage(format!(
             "nothing carries the label {label}; without --label, everything is exported"
@@ -56,6 +43,27 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         return output.rows(&[], &[], &json!(manifest));
     }
     output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
+}
+
+/// Leaves out what a manifest would change. A file with a label must be whole, because `--prune` would remove what it lacks.
+pub(super) fn leave_out_inexact(manifest: &mut Manifest, registry: &Registry) -> Result<(), Failure> {
+    let mut left_out = Vec::new();
+    for (name, _) in registry.services.iter().filter(|(_, service)| service.is_inexact) {
+        left_out.extend(manifest.services.remove(name).map(|_| format!("the service {name}")));
+    }
+    for (name, _) in registry.schedules.iter().filter(|(_, schedule)| schedule.is_inexact) {
+        left_out.extend(manifest.schedules.remove(name).map(|_| format!("the schedule {name}")));
+    }
+
+    for what in left_out {
+        let cause =
+            "a manifest would change its content or metadata, such as a very long number; make that a string";
+        if manifest.label.is_some() {
+            return Err(Failure::Usage(format!("{what} cannot be exported: {cause}")));
+        }
+        output::note(&format!("warning: {what} is left out: {cause}"));
+    }
+    Ok(())
 }
 
 pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifest {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, from_value, json};
 
-use super::export::to_manifest;
+use super::export::{leave_out_inexact, to_manifest};
 use super::file::Manifest;
 use super::plan;
 use super::registry::Registry;
@@ -111,4 +111,17 @@ fn many_services_share_their_settings_through_one_anchor() {
     let aliases: String = (0..200).map(|number| format!("  s{number}: {{<<: *shared}}\n")).collect();
     let manifest = Manifest::parse(&format!("services:\n  a: &shared {{tags: [x]}}\n{aliases}")).unwrap();
     assert_eq!(json!(manifest)["services"]["s199"], json!({"tags": ["x"]}));
+}
+
+#[test]
+fn an_inexact_entry_stops_only_the_export_of_its_own_label() {
+    let mut registry = registry();
+    let mail = "mail".parse().unwrap();
+    registry.services.get_mut(&mail).unwrap().is_inexact = true;
+    let mut all = to_manifest(&registry, None);
+    let mut own = to_manifest(&registry, Some("shop".to_owned()));
+
+    assert!(leave_out_inexact(&mut own, &registry).is_err());
+    assert!(leave_out_inexact(&mut all, &registry).is_ok());
+    assert_eq!((all.services.get(&mail), all.services.len()), (None, registry.services.len() - 1));
 }

@@ -11,6 +11,7 @@ mod formats;
 mod incidents;
 mod job_command;
 mod jobs;
+mod labels;
 mod machine;
 mod members;
 mod ordering;

@@ -87,7 +87,7 @@ fn start(state: &mut State, id: SagaId, definition: &Arc<Definition>) -> Result<
         return Err(invalid(error));
     }
     let saga = Saga::start(id, Arc::clone(definition), state.clock);
-    if !state.sagas.has_room_for(&saga) {
+    if !state.sagas.has_room_for(&saga, state.limit_owner(&definition.owner)) {
         return Err(Refused::TooMany.into());
     }
     state.sagas.put(saga);

@@ -6,6 +6,7 @@ use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
 use super::{Formats, Refusal, ScheduleChange, ScheduleCommand, State};
 use crate::id::{MessageId, ScheduleName, ServiceName};
+use crate::limit::OwnerUsage;
 use crate::schedule::{Definition, MAX_SCHEDULES, Refused, Schedule};
 use crate::time::Timestamp;
 
@@ -16,6 +17,22 @@ impl State {
     /// The schedules that send to a service or a topic, sorted by name.
     pub fn schedules_to<'a>(&'a self, target: &'a ServiceName) -> impl Iterator<Item = &'a Arc<Schedule>> {
         self.schedules.values().filter(move |schedule| schedule.definition.message.target == *target)
+    }
+
+    /// How many schedules each sender has.
+    #[must_use]
+    pub fn schedules_by_sender(&self) -> OwnerUsage {
+        let mut usage = OwnerUsage::default();
+        for schedule in self.schedules.values() {
+            usage.add(&schedule.definition.message.sender.as_str().into(), 1);
+        }
+        usage
+    }
+
+    /// Whether an operator has disabled this sender's schedule. Only an operator can enable or run it then.
+    #[must_use]
+    pub fn is_disabled_by_operator(&self, name: &ScheduleName, sender: &ServiceName) -> bool {
+        self.disabled_schedules.get(name) == Some(sender)
     }
 
     /// The schedule that a caller is about to change, if it exists.
@@ -61,20 +78,26 @@ fn apply_change(
     change: &ScheduleChange,
 ) -> Result<CachedReply, Refusal> {
     let old = state.schedule_to_change(name, only_sender)?.cloned();
+    let is_operator = only_sender.is_none() && state.formats >= Formats::V0_4;
+    let is_locked = only_sender.is_some_and(|sender| state.is_disabled_by_operator(name, sender));
+
     let (definition, enabled) = match (change, &old) {
-        (ScheduleChange::Put { .. }, None) if state.schedules.len() >= MAX_SCHEDULES => {
+        (ScheduleChange::Put { definition, .. }, None) if !has_room(state, definition) => {
             return Err(Refused::TooMany.into());
         }
+        // Services set their schedules whenever they start, so that must not fail.
+        (ScheduleChange::Put { definition, .. }, _) if is_locked => (definition, Some(false)),
         (ScheduleChange::Put { definition, enabled }, _) => (definition, *enabled),
+        (ScheduleChange::Delete, _) => return delete(state, name, is_operator),
         (_, None) => return Err(Refused::Missing.into()),
+        (ScheduleChange::SetEnabled { enabled: true } | ScheduleChange::Run, _) if is_locked => {
+            return Err(Refused::DisabledByOperator.into());
+        }
         (ScheduleChange::SetEnabled { enabled }, Some(old)) => (&old.definition, Some(*enabled)),
         (ScheduleChange::Run, Some(old)) => return run(state, old.clone(), date),
-        (ScheduleChange::Delete, Some(_)) => {
-            state.schedules.remove(name);
-            return Ok(CachedReply::Done);
-        }
     };
     definition.check().map_err(invalid)?;
+
     let schedule = Schedule::put(
         old.as_ref(),
         name.clone(),
@@ -83,8 +106,27 @@ fn apply_change(
         date,
         state.revision,
     );
+    if is_operator && schedule.enabled {
+        state.disabled_schedules.remove(name);
+    } else if is_operator && (enabled.is_some() || state.disabled_schedules.contains_key(name)) {
+        state.disabled_schedules.insert(name.clone(), definition.message.sender.clone());
+    }
+
     store(state, schedule);
     Ok(CachedReply::Schedule { name: name.clone(), created: old.is_none() })
+}
+
+fn has_room(state: &State, definition: &Definition) -> bool {
+    let owner = state.limit_owner(definition.message.sender.as_str());
+    state.schedules.len() < MAX_SCHEDULES || state.schedules_by_sender().has_room(MAX_SCHEDULES, owner, 1)
+}
+
+/// An operator also ends the decision about a schedule that its sender has deleted.
+fn delete(state: &mut State, name: &ScheduleName, is_operator: bool) -> Result<CachedReply, Refusal> {
+    let existed = state.schedules.remove(name).is_some();
+    let had_decision = is_operator && state.disabled_schedules.remove(name).is_some();
+
+    if existed || had_decision { Ok(CachedReply::Done) } else { Err(Refused::Missing.into()) }
 }
 
 fn run(state: &mut State, schedule: Schedule, date: Timestamp) -> Result<CachedReply, Refusal> {

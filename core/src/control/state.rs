@@ -41,6 +41,9 @@ pub struct State {
     /// Recorded from [`Formats::V0_4`] on.
     #[serde(default)]
     pub deleted_topics: OrdMap<ServiceName, Timestamp>,
+    /// The same for the names that a service has taken since.
+    #[serde(default)]
+    pub replaced_topics: OrdMap<ServiceName, Timestamp>,
     /// Breakers that have ever changed; the others are closed.
     pub breakers: OrdMap<ServiceName, Arc<Record>>,
     /// The settings of breakers without their own.
@@ -60,6 +63,10 @@ pub struct State {
     /// The schedules.
     #[serde(default)]
     pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,
+    /// The schedules that an operator has disabled, with their senders, also if those have deleted them since. Recorded from
+    /// [`Formats::V0_4`] on.
+    #[serde(default)]
+    pub disabled_schedules: OrdMap<ScheduleName, ServiceName>,
     /// The runs of schedules that are not sent yet, by the ids of their messages.
     #[serde(default)]
     pub firings: OrdMap<MessageId, Arc<Firing>>,
@@ -103,6 +110,11 @@ impl State {
     #[must_use]
     pub const fn transactions_paused(&self) -> bool {
         self.transactions.pause.is_some() || self.restore_hold.is_some()
+    }
+
+    /// The owner for [`OwnerUsage::has_room`](crate::limit::OwnerUsage::has_room). Earlier versions know no light users.
+    pub(super) fn limit_owner<'a>(&self, owner: &'a str) -> Option<&'a str> {
+        (self.formats >= Formats::V0_4).then_some(owner)
     }
 
     /// See [`Service::max_age`].

@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
+
 use super::requests::CachedReply;
 use super::{Formats, Refusal, State, TopicCommand, decisions, services};
 use crate::id::ServiceName;
 use crate::registry::{Service, check_subscription};
+use crate::time::Timestamp;
 use crate::topic::{MAX_SUBSCRIBERS, Subscription};
 
 /// Most deleted topics that are remembered. The oldest goes first.
@@ -17,6 +20,15 @@ impl State {
     #[must_use]
     pub fn topic(&self, name: &ServiceName) -> Option<&Arc<Service>> {
         self.services.get(name).filter(|service| service.is_topic())
+    }
+
+    /// The messages to this name up to that time are publications; `None` if it never was a topic's.
+    #[must_use]
+    pub fn publications_until(&self, name: &ServiceName) -> Option<Timestamp> {
+        if self.topic(name).is_some() {
+            return Some(Timestamp::MAX);
+        }
+        self.deleted_topics.get(name).or_else(|| self.replaced_topics.get(name)).copied()
     }
 }
 
@@ -80,17 +92,27 @@ pub(super) fn remove_subscriptions(state: &mut State, name: &ServiceName) {
 
 /// Remembers that the name was a topic's.
 pub(super) fn record_deleted(state: &mut State, topic: &ServiceName) {
-    if state.formats < Formats::V0_4 {
-        return;
+    if state.formats >= Formats::V0_4 {
+        remember(&mut state.deleted_topics, topic, state.clock);
     }
+}
 
-    let deleted = &mut state.deleted_topics;
-    if deleted.len() >= MAX_DELETED_TOPICS
-        && let Some(oldest) = deleted.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
+/// Notes that a new service or topic has the name.
+pub(super) fn record_name_taken(state: &mut State, name: &ServiceName) {
+    if let Some(deleted_at) = state.deleted_topics.remove(name)
+        && state.topic(name).is_none()
     {
-        deleted.remove(&oldest);
+        remember(&mut state.replaced_topics, name, deleted_at);
     }
-    deleted.insert(topic.clone(), state.clock);
+}
+
+fn remember(topics: &mut OrdMap<ServiceName, Timestamp>, topic: &ServiceName, deleted_at: Timestamp) {
+    if topics.len() >= MAX_DELETED_TOPICS
+        && let Some(oldest) = topics.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
+    {
+        topics.remove(&oldest);
+    }
+    topics.insert(topic.clone(), deleted_at);
 }
 
 /// Refuses a topic where only a service will do.

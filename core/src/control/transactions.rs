@@ -189,9 +189,9 @@ fn begin(state: &mut State, cx: Context, request: RequestId, begin: &Begin) -> R
     }
     check_begin(begin)?;
     check_participants(state, &begin.participants)?;
-    let open = state.transactions.open();
-    if open >= begin.limit {
-        return Err(Refused::TooMany { open }.into());
+    let limit = usize::try_from(begin.limit).unwrap_or(usize::MAX);
+    if !state.transactions.open_by_owner().has_room(limit, state.limit_owner(&begin.owner), 1) {
+        return Err(Refused::TooMany { open: state.transactions.open() }.into());
     }
     let here = state.transactions.all().len() as u64;
     if here >= MAX_TRANSACTIONS {

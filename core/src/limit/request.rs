@@ -1,10 +1,55 @@
 //! What one request asks of the rate limits, and the answer.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Rate;
+use super::{MAX_PERMITS, Rate};
 use crate::id::ServiceName;
+
+/// Rate limits on messages; `None` means unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rates {
+    /// For each caller, over all its messages.
+    pub caller: Option<Rate>,
+    /// For each target, over all senders.
+    pub target: Option<Rate>,
+}
+
+impl Rates {
+    /// The permits for a caller's messages; `targets` has the target of each.
+    pub fn request<'a>(
+        self,
+        caller: &str,
+        targets: impl Iterator<Item = &'a ServiceName>,
+        atomic: bool,
+    ) -> LimitRequest {
+        if self == Self::default() {
+            return LimitRequest::default();
+        }
+
+        let mut counts: BTreeMap<&ServiceName, u32> = BTreeMap::new();
+        for target in targets {
+            *counts.entry(target).or_default() += 1;
+        }
+        let total = counts.values().sum();
+
+        let demand = |key, rate, permits: u32| PermitDemand { key, rate, permits: permits.min(MAX_PERMITS) };
+        LimitRequest {
+            caller: self
+                .caller
+                .filter(|_| total > 0)
+                .map(|rate| demand(LimitKey::Caller(caller.into()), rate, total)),
+            targets: counts
+                .into_iter()
+                .filter_map(|(name, permits)| {
+                    Some(demand(LimitKey::Target(name.clone()), self.target?, permits))
+                })
+                .collect(),
+            atomic,
+        }
+    }
+}
 
 /// Which permits are counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,7 +69,7 @@ pub struct PermitDemand {
     pub key: LimitKey,
     /// How fast permits are added, and how many are saved up.
     pub rate: Rate,
-    /// How many; at most [`MAX_PERMITS`](super::MAX_PERMITS).
+    /// How many; at most [`MAX_PERMITS`].
     pub permits: u32,
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Saga;
 use crate::id::{SagaId, ServiceName};
+use crate::limit::OwnerUsage;
 use crate::time::Timestamp;
 
 /// Most open sagas.
@@ -20,21 +21,28 @@ const MAX_ENDED_BYTES: usize = 128 << 20;
 /// How long a saga stays at least after its end. A start that did not find its key in the archive must be applied in that time.
 pub const RETENTION: Duration = Duration::from_secs(60);
 
-/// Sagas with their total size.
+/// Sagas, with the number and the size of each owner's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SizedMap {
     by_id: OrdMap<SagaId, Arc<Saga>>,
-    bytes: usize,
+    count: OwnerUsage,
+    bytes: OwnerUsage,
 }
 
 impl SizedMap {
     fn insert(&mut self, saga: Saga) {
-        self.bytes += saga.bytes();
-        self.bytes -= self.by_id.insert(saga.id, Arc::new(saga)).map_or(0, |old| old.bytes());
+        self.remove(saga.id);
+
+        self.count.add(&saga.definition.owner, 1);
+        self.bytes.add(&saga.definition.owner, saga.bytes());
+        self.by_id.insert(saga.id, Arc::new(saga));
     }
 
     fn remove(&mut self, id: SagaId) {
-        self.bytes -= self.by_id.remove(&id).map_or(0, |old| old.bytes());
+        if let Some(old) = self.by_id.remove(&id) {
+            self.count.remove(&old.definition.owner, 1);
+            self.bytes.remove(&old.definition.owner, old.bytes());
+        }
     }
 }
 
@@ -93,10 +101,21 @@ impl Sagas {
         })
     }
 
-    pub(crate) fn has_room_for(&self, saga: &Saga) -> bool {
-        self.open().len() < MAX_OPEN
-            && self.open.bytes + saga.bytes() <= MAX_OPEN_BYTES
-            && self.ended.bytes <= MAX_ENDED_BYTES
+    /// What is limited, with its use and its limit.
+    #[must_use]
+    pub const fn limits(&self) -> [(&'static str, &OwnerUsage, usize); 3] {
+        [
+            ("open sagas", &self.open.count, MAX_OPEN),
+            ("bytes of open sagas", &self.open.bytes, MAX_OPEN_BYTES),
+            ("bytes of sagas that wait for the archive", &self.ended.bytes, MAX_ENDED_BYTES),
+        ]
+    }
+
+    /// See [`OwnerUsage::has_room`].
+    pub(crate) fn has_room_for(&self, saga: &Saga, owner: Option<&str>) -> bool {
+        self.open.count.has_room(MAX_OPEN, owner, 1)
+            && self.open.bytes.has_room(MAX_OPEN_BYTES, owner, saga.bytes())
+            && self.ended.bytes.has_room(MAX_ENDED_BYTES, owner, 0)
     }
 
     /// Adds one, or replaces it by what it has become.

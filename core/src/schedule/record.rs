@@ -102,6 +102,9 @@ pub enum Refused {
         "the cluster was restored from a backup and runs no schedule yet: run `message-hub cluster resume` first"
     )]
     RestoreHold,
+    /// Its sender asked to enable or run it.
+    #[error("an operator has disabled this schedule: enabling or running it needs the scope messages:admin")]
+    DisabledByOperator,
 }
 
 /// What the caller says about a schedule.

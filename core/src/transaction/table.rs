@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Transaction, TransactionId};
 use crate::id::ServiceName;
+use crate::limit::OwnerUsage;
 use crate::time::Timestamp;
 
 /// How long a transaction is kept here at least after it has ended. The archive answers for it afterwards.
@@ -43,7 +44,7 @@ fn own_bytes(transaction: &Transaction) -> u64 {
 pub struct Transactions {
     by_id: OrdMap<TransactionId, Arc<Transaction>>,
     by_key: OrdMap<(Arc<str>, Arc<str>), TransactionId>,
-    open: u64,
+    open: OwnerUsage,
     own_metadata: u64,
     /// Set by an operator, or after a recovery.
     pub pause: Option<Pause>,
@@ -83,7 +84,13 @@ impl Transactions {
     /// How many have not ended.
     #[must_use]
     pub const fn open(&self) -> u64 {
-        self.open
+        self.open.total() as u64
+    }
+
+    /// The same for each owner.
+    #[must_use]
+    pub const fn open_by_owner(&self) -> &OwnerUsage {
+        &self.open
     }
 
     /// Bytes of metadata for single participants.
@@ -103,7 +110,7 @@ impl Transactions {
             self.by_key.get(&(Arc::clone(&transaction.owner), Arc::clone(key))) == Some(&transaction.id)
         });
         let own: u64 = self.by_id.values().map(|transaction| own_bytes(transaction)).sum();
-        (open as u64, own) == (self.open, self.own_metadata) && found && keyed == self.by_key.len()
+        (open as u64, own) == (self.open(), self.own_metadata) && found && keyed == self.by_key.len()
     }
 
     /// How many branches of `service` wait for a decision, or for the service to follow it.
@@ -121,10 +128,14 @@ impl Transactions {
         if let Some((key, _)) = &transaction.key {
             self.by_key.insert((Arc::clone(&transaction.owner), Arc::clone(key)), transaction.id);
         }
-        self.open += u64::from(!transaction.status().is_final());
+        if !transaction.status().is_final() {
+            self.open.add(&transaction.owner, 1);
+        }
         self.own_metadata += own_bytes(&transaction);
         if let Some(before) = self.by_id.insert(transaction.id, Arc::new(transaction)) {
-            self.open -= u64::from(!before.status().is_final());
+            if !before.status().is_final() {
+                self.open.remove(&before.owner, 1);
+            }
             self.own_metadata -= own_bytes(&before);
         }
     }

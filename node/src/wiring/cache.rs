@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use hub_api::Rates;
 use hub_core::error::code;
-use hub_core::limit::Rate;
+use hub_core::limit::{Rate, Rates};
 use hub_core::port::{BreakerProjection, Check, CheckStatus, SharedCache};
 use hub_node_workers::control_port::StoreChecks;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};

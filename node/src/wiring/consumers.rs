@@ -9,10 +9,11 @@ use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::worker::consumers::{self, WaitingConsumers};
 use hub_node_workers::worker::fan_out::{self, DueTopics};
 use hub_node_workers::worker::sagas::SagaDriver;
-use hub_node_workers::worker::schedules::ScheduleDriver;
+use hub_node_workers::worker::schedules::{RunLimiter, ScheduleDriver};
 use hub_node_workers::worker::watcher::Watcher;
 use hub_node_workers::worker::{delivery, driver};
 
+use super::cache::{Cache, rates};
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 use crate::groups::Groups;
@@ -59,6 +60,7 @@ pub(super) fn start(
     context: &NodeContext,
     node: NodeId,
     groups: &Groups,
+    cache: &Cache,
     metrics: Arc<delivery::Metrics>,
 ) -> Result<ConsumerPorts, CodedError> {
     let queue = &groups.messages.consumers;
@@ -98,7 +100,7 @@ pub(super) fn start(
     context.tasks.spawn_worker(task("watcher"), poller);
     context.tasks.spawn_worker(task("consumers"), consumer_worker);
     context.tasks.spawn_worker(FAN_OUT_TASK, fan_out);
-    start_drivers(context, groups, Arc::clone(&watcher)).map_err(metrics_error)?;
+    start_drivers(context, groups, cache, Arc::clone(&watcher)).map_err(metrics_error)?;
     Ok(ConsumerPorts { consumers, watcher })
 }
 
@@ -106,6 +108,7 @@ pub(super) fn start(
 fn start_drivers(
     context: &NodeContext,
     groups: &Groups,
+    cache: &Cache,
     watcher: Arc<Watcher>,
 ) -> Result<(), prometheus::Error> {
     let ports = driver::Ports {
@@ -121,7 +124,9 @@ fn start_drivers(
     let retention = context.settings.select(|config| config.messages.retention);
     let markers = groups.messages.markers.clone();
     let sagas = SagaDriver::new(ports.clone(), archive, watcher, retention, markers, &context.registry)?;
-    let schedules = ScheduleDriver::new(ports, &context.registry)?;
+    let limiter =
+        RunLimiter::new(Arc::clone(&cache.port), context.settings.select(|config| rates(&config.limits)));
+    let schedules = ScheduleDriver::new(ports, limiter, &context.registry)?;
     context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("sagas") }, sagas);
     context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("schedules") }, schedules);
     Ok(())

@@ -491,7 +491,7 @@ fn start_delivery(
     let (health, metrics) = delivery::start(context, &groups.delivery, ports)?;
     transport.set_health_handler(Arc::clone(&health.responder));
     transport.set_breaker_handler(Arc::new(groups.breakers.clone()));
-    Ok((health, consumers::start(context, transport.node(), groups, metrics)?))
+    Ok((health, consumers::start(context, transport.node(), groups, cache, metrics)?))
 }
 
 /// Offers this node's statistics to the others, and returns the client for those of all nodes.

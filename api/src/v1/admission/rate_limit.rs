@@ -8,9 +8,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::limit::{
-    DemandResult, LimitDecision, LimitKey, LimitOutcome, LimitRequest, MAX_PERMITS, PermitDemand, Rate,
-};
+use hub_core::limit::{DemandResult, LimitDecision, LimitKey, LimitOutcome, LimitRequest, Rate};
 
 use crate::extract::Caller;
 use crate::hub::Hub;
@@ -41,24 +39,7 @@ pub(crate) async fn check_rate_limits<'a>(
     targets: impl Iterator<Item = &'a ServiceName>,
     atomic: bool,
 ) -> Result<RateLimitDecision, Problem> {
-    let rates = hub.options.get().rates;
-    if rates.caller.is_none() && rates.target.is_none() {
-        return Ok(RateLimitDecision::default());
-    }
-    let mut counted: BTreeMap<&ServiceName, u32> = BTreeMap::new();
-    for target in targets {
-        *counted.entry(target).or_default() += 1;
-    }
-    let total: u32 = counted.values().sum();
-    let key = || LimitKey::Caller(caller.0.subject.as_str().into());
-    let request = LimitRequest {
-        caller: rates.caller.filter(|_| total > 0).map(|rate| demand(key(), rate, total)),
-        targets: rates.target.map_or_else(Vec::new, |rate| {
-            let each = counted.iter().map(|(name, permits)| (LimitKey::Target((*name).clone()), *permits));
-            each.map(|(key, permits)| demand(key, rate, permits)).collect()
-        }),
-        atomic,
-    };
+    let request = hub.options.get().rates.request(&caller.0.subject, targets, atomic);
     if request.is_empty() {
         return Ok(RateLimitDecision::default());
     }
@@ -70,10 +51,6 @@ pub(crate) async fn check_rate_limits<'a>(
             Ok(RateLimitDecision::default())
         }
     }
-}
-
-fn demand(key: LimitKey, rate: Rate, permits: u32) -> PermitDemand {
-    PermitDemand { key, rate, permits: permits.min(MAX_PERMITS) }
 }
 
 fn decide(hub: &Hub, request: &LimitRequest, decision: &LimitDecision) -> Result<RateLimitDecision, Problem> {

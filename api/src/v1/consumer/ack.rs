@@ -6,7 +6,6 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use hub_core::control::Formats;
 use hub_core::delivery::Ack;
@@ -19,11 +18,13 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use super::audit::ConsumerAudit;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
-use crate::extract::{Caller, Params, message_id, read_body, read_optional_body};
+use crate::extract::{Params, message_id, read_body, read_optional_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::problem::{self, Problem};
+use crate::v1::control::ChangeRequest;
 use crate::v1::message::{conflict, no_message};
 
 /// Most ids in one call.
@@ -94,15 +95,14 @@ impl AckBatchInput {
 )]
 pub(super) async fn ack(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Json<LeaseView>, Problem> {
-    admit_call(&hub, &caller, params).await?;
+    admit_call(&hub, &change.caller, params).await?;
     let message = message_id(&id)?;
-    let body = read_optional_body(&hub, &headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
     let AckInput { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AckInput {
         attempt: reader.number("attempt", 1, u32::MAX.into()).map(|attempt| attempt as u32),
         reply: reader.raw("reply"),
@@ -113,7 +113,7 @@ pub(super) async fn ack(
         return Err(Problem::fields(vec![FieldError::too_large("/reply", detail)]));
     }
     let ack = Ack { message, attempt, reply: reply.map(|reply| reply.get().into()), reply_dropped };
-    ack_all(&hub, &caller, vec![ack]).await?.pop().unwrap_or_else(|| Err(Problem::internal())).map(Json)
+    ack_all(&hub, &change, vec![ack]).await?.pop().unwrap_or_else(|| Err(Problem::internal())).map(Json)
 }
 
 /// The result for one message of a batch of acks: delivered, or its problem.
@@ -146,18 +146,17 @@ struct AckBatchView<'a> {
 )]
 pub(super) async fn ack_batch(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    admit_call(&hub, &caller, params).await?;
-    let body = read_body(&hub, &headers, body, MAX_BODY_BYTES, false).await?;
+    admit_call(&hub, &change.caller, params).await?;
+    let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, AckBatchInput::read)?;
     let mut attempts = attempts.into_iter().flatten().map(NonZeroU32::get);
     let acks = ids.into_iter().map(|message| Ack { attempt: attempts.next(), ..Ack::new(message) }).collect();
 
-    let outcomes = ack_all(&hub, &caller, acks).await?;
+    let outcomes = ack_all(&hub, &change, acks).await?;
     let results = outcomes.iter().map(|outcome| match outcome {
         Ok(view) => AckBatchItem::Delivered(view.clone()),
         Err(problem) => AckBatchItem::Refused(Box::new(problem.body(None, None))),
@@ -168,7 +167,7 @@ pub(super) async fn ack_batch(
 /// Acknowledges the caller's messages in one write. Returns a result for each ack, in order.
 async fn ack_all(
     hub: &Hub,
-    caller: &Caller,
+    change: &ChangeRequest,
     mut acks: Vec<Ack>,
 ) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
     if hub.view.current().formats < Formats::V0_4 {
@@ -189,10 +188,15 @@ async fn ack_all(
     let mut checks = Vec::with_capacity(acks.len());
     for (ack, summary) in acks.into_iter().zip(summaries) {
         checks.push(
-            require_own(hub, caller, summary)
+            require_own(hub, &change.caller, summary)
                 .map(|summary| allowed.push((with_kept_reply(ack, &summary), summary))),
         );
     }
+
+    let acked = allowed.iter().map(|(ack, summary)| (ack.message, &summary.target));
+    let audit = ConsumerAudit::new(hub, change, "message.ack", acked);
+    audit.asked().await;
+
     let outcomes = if allowed.is_empty() {
         Vec::new()
     } else {
@@ -203,7 +207,10 @@ async fn ack_all(
         let outcome = check.and_then(|()| outcomes.next().ok_or_else(Problem::internal));
         outcome.and_then(|outcome| ack_view(id, outcome)).map_err(|problem| problem.message_id(id))
     });
-    Ok(results.collect())
+    let results: Vec<_> = results.collect();
+
+    audit.ended(|id| results.iter().flatten().any(|view| view.id == id)).await;
+    Ok(results)
 }
 
 /// Unless the sender asked for the reply, only its start is kept, like that of any response.

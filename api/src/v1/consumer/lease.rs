@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use hub_core::delivery::{Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement};
 use hub_core::error::code;
 use hub_core::id::MessageId;
@@ -15,11 +15,13 @@ use hub_core::port::Consistency;
 use hub_types::consumer::{ExtendInput, LeaseView, NackInput};
 use utoipa::ToSchema;
 
+use super::audit::ConsumerAudit;
 use super::{MAX_BODY_BYTES, admit_call, read_summaries, require_own};
 use crate::extract::{Caller, Params, message_id, read_optional_body};
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
+use crate::v1::control::ChangeRequest;
 
 /// The longest reason of a nack, in characters.
 const MAX_REASON_CHARS: usize = 1_024;
@@ -39,27 +41,29 @@ const MAX_REASON_CHARS: usize = 1_024;
 )]
 pub(super) async fn nack(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Json<LeaseView>, Problem> {
-    admit_call(&hub, &caller, params).await?;
+    admit_call(&hub, &change.caller, params).await?;
     let id = message_id(&id)?;
-    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let (attempt, nack) = json::read_valid(&body.bytes, |reader| (read_attempt(reader), read_nack(reader)))?;
     let deadline = hub.deadline();
-    let summary = read_own(&hub, &caller, id, deadline).await?;
-    unlock_key(&hub, id, &summary, attempt, deadline).await?;
-
-    let lease = find_lease(id, &summary, attempt)?;
-    let (status, retry_at) =
+    let summary = read_own(&hub, &change.caller, id, deadline).await?;
+    let work = async {
+        unlock_key(&hub, id, &summary, attempt, deadline).await?;
+        let lease = find_lease(id, &summary, attempt)?;
         match hub.store_call(deadline, hub.consumers.nack(lease, &summary, nack, deadline)).await? {
-            Some(SettleOutcome::RetryAt { at, .. }) => (Status::Retrying, Some(at)),
-            Some(_) => (Status::DeadLetter, None),
-            None => return Err(lease_lost(id, attempt)),
-        };
+            Some(SettleOutcome::RetryAt { at, .. }) => Ok((Status::Retrying, Some(at))),
+            Some(_) => Ok((Status::DeadLetter, None)),
+            None => Err(lease_lost(id, attempt)),
+        }
+    };
+
+    let audit = ConsumerAudit::new(&hub, &change, "message.nack", [(id, &summary.target)]);
+    let (status, retry_at) = audit.around(work).await?;
     Ok(Json(LeaseView { id, status: status.into(), retry_at, lease_until: None }))
 }
 
@@ -87,24 +91,25 @@ struct ReleaseInput {
 )]
 pub(super) async fn release(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    admit_call(&hub, &caller, params).await?;
+    admit_call(&hub, &change.caller, params).await?;
     let id = message_id(&id)?;
-    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let ReleaseInput { attempt } =
         json::read_valid(&body.bytes, |reader| ReleaseInput { attempt: read_attempt(reader) })?;
 
     let deadline = hub.deadline();
-    let summary = read_own(&hub, &caller, id, deadline).await?;
-    unlock_key(&hub, id, &summary, attempt, deadline).await?;
+    let summary = read_own(&hub, &change.caller, id, deadline).await?;
+    let work = async {
+        unlock_key(&hub, id, &summary, attempt, deadline).await?;
+        settle(&hub, find_lease(id, &summary, attempt)?.release(hub.clock.now()), deadline).await
+    };
 
-    let settlement = find_lease(id, &summary, attempt)?.release(hub.clock.now());
-    settle(&hub, settlement, deadline).await?;
+    ConsumerAudit::new(&hub, &change, "message.release", [(id, &summary.target)]).around(work).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -123,22 +128,24 @@ pub(super) async fn release(
 )]
 pub(super) async fn extend(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     Path(id): Path<String>,
     params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Json<LeaseView>, Problem> {
-    admit_call(&hub, &caller, params).await?;
+    admit_call(&hub, &change.caller, params).await?;
     let id = message_id(&id)?;
-    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let (attempt, seconds) = json::read_valid(&body.bytes, |reader| {
         (read_attempt(reader), reader.required_number("seconds", 1, MAX_LEASE.as_secs()).unwrap_or_default())
     })?;
     let deadline = hub.deadline();
-    let lease = find_lease(id, &read_own(&hub, &caller, id, deadline).await?, attempt)?;
+    let summary = read_own(&hub, &change.caller, id, deadline).await?;
+    let lease = find_lease(id, &summary, attempt)?;
     let until = hub.clock.now().plus(Duration::from_secs(seconds));
-    settle(&hub, lease.extend(until), deadline).await?;
+
+    let audit = ConsumerAudit::new(&hub, &change, "message.extend", [(id, &summary.target)]);
+    audit.around(settle(&hub, lease.extend(until), deadline)).await?;
     Ok(Json(LeaseView { id, status: Status::Delivering.into(), retry_at: None, lease_until: Some(until) }))
 }
 

@@ -1,6 +1,7 @@
 //! The calls of consumers: services that pull their messages, or have deferred a pushed one.
 
 mod ack;
+mod audit;
 mod check_backs;
 mod lease;
 mod receive;
@@ -17,6 +18,7 @@ use hub_core::port::Consistency;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(crate) use self::audit::AuditQuota;
 pub(super) use self::restored::shorten_leases;
 use super::message::no_message;
 use crate::extract::{Caller, Params};
@@ -58,6 +60,6 @@ async fn read_summaries(
 
 /// The message, if the caller is its consumer. For all others it does not exist. Only the hub consumes publications.
 fn require_own(hub: &Hub, caller: &Caller, found: Option<Summary>) -> Result<Summary, Problem> {
-    let is_topic = |summary: &Summary| hub.view.current().topic(&summary.target).is_some();
+    let is_topic = |summary: &Summary| hub.view.with(|state| state.topic(&summary.target).is_some());
     found.filter(|summary| caller.0.may_consume(&summary.target) && !is_topic(summary)).ok_or_else(no_message)
 }

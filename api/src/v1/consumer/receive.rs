@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
@@ -17,12 +16,14 @@ use hub_core::registry::DeliveryMode;
 use hub_core::trace::TraceContext;
 use hub_types::consumer::{ReceiveInput, ReceivedBatch, ReceivedMessage};
 
+use super::audit::ConsumerAudit;
 use super::{MAX_BODY_BYTES, admit_call};
-use crate::extract::{Caller, HalfClose, Params, read_optional_body, service_name};
+use crate::extract::{HalfClose, Params, read_optional_body, service_name};
 use crate::hub::Hub;
 use crate::json;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::problem::Problem;
+use crate::v1::control::ChangeRequest;
 
 const MAX_MESSAGES: u64 = 100;
 const DEFAULT_LEASE_SECONDS: u64 = 30;
@@ -45,17 +46,16 @@ const MAX_LEASE_SECONDS: u64 = 300;
 )]
 pub(super) async fn receive(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     Path(name): Path<String>,
     half_close: HalfClose,
     params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    admit_call(&hub, &caller, params).await?;
+    admit_call(&hub, &change.caller, params).await?;
     let target = service_name(&name)?;
-    caller.require_consumer(&target)?;
-    let body = read_optional_body(&hub, &headers, body, MAX_BODY_BYTES).await?;
+    change.caller.require_consumer(&target)?;
+    let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let (count, lease, wait) = json::read_valid(&body.bytes, |reader| {
         (
             reader.number("max", 1, MAX_MESSAGES).unwrap_or(1) as u32,
@@ -68,10 +68,15 @@ pub(super) async fn receive(
     drop(body);
     require_pull(&hub, &target).await?;
 
-    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+    let long_poll = LongPoll::begin(&hub, &change.caller, half_close, wait)?;
     let timeout = hub.options.get().deadline;
     let receive = Receive { target, count, lease, timeout, wait: Box::pin(long_poll.over()) };
     let leased = hub.consumers.receive(receive).await.map_err(receive_problem)?;
+
+    let received = leased.iter().map(|one| (one.message.id, &one.message.target));
+    let audit = ConsumerAudit::new(&hub, &change, "message.receive", received);
+    audit.ended(|_| true).await;
+
     let messages = leased.iter().map(received_message).collect::<Result<_, _>>().map_err(|error| {
         tracing::error!(%error, "a stored message is not JSON");
         Problem::internal()

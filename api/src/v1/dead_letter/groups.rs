@@ -114,6 +114,11 @@ pub(super) async fn groups(
     params.finish()?;
     let groups = hub.store.dead_groups(service.as_ref(), visible_to.as_ref(), MAX_COUNTED);
     let found = hub.store_call(hub.deadline(), groups).await.map_err(read_problem)?;
-    let items = found.groups.into_iter().map(DeadLetterGroup::from).collect();
+
+    // The store cannot tell the caller's service from a topic of that name.
+    let is_visible = |group: &DeadGroup| {
+        visible_to.as_ref() != Some(&group.target) || caller.0.is_target(&group.target, group.example.time())
+    };
+    let items = found.groups.into_iter().filter(is_visible).map(DeadLetterGroup::from).collect();
     Ok(Json(DeadLetterGroups { items, complete: found.complete }))
 }

@@ -6,11 +6,13 @@ use hub_core::id::MessageId;
 use hub_core::message::{Message, NewMessage};
 use hub_core::port::{Consistency, KeyUse};
 
-use super::no_message;
+use super::read::{audited_unless_sender, no_message};
 use crate::extract::Params;
+use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::admission::Admission;
+use crate::v1::control::ChangeRequest;
 
 /// The message that a request sends again.
 #[derive(Clone, Copy)]
@@ -63,6 +65,21 @@ impl OriginalMessage {
             message.replace(original);
         }
         Ok(())
+    }
+
+    /// Runs the write. The audit log records it, unless the sender itself asks.
+    pub(super) async fn audited<T>(
+        self,
+        hub: &Hub,
+        change: &ChangeRequest,
+        is_own: bool,
+        write: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        let (action, id) = match self {
+            Self::Resent(id) => ("message.resend", id),
+            Self::Replaced(id) => ("dead_letter.replace", id),
+        };
+        audited_unless_sender(hub, change, action, (id, is_own), write).await
     }
 
     /// Refuses a request that the store has taken for a repeat of the original.

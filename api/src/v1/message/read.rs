@@ -138,7 +138,7 @@ pub(super) async fn get(
         return show(&hub, &caller, record, consistency).await;
     }
     drop(record);
-    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+    let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
     // An end that this node has seen needs no read barrier.
     let fresh = if wait_for_end(&hub, id, &long_poll).await { Consistency::Stale } else { consistency };
     let record = find(&hub, &caller, id, fresh, hub.deadline()).await?;
@@ -287,7 +287,6 @@ pub(super) async fn list(
         None => hub.store.list(&query.filter, query.after, query.limit),
     };
     let mut page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
-    page.items.retain(|record| caller.can_see(&record.message));
     let state = hub.view.current();
     let now = hub.clock.now();
     for record in &mut page.items {

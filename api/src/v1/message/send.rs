@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, LOCATION};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::code;
@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::original::OriginalMessage;
 use super::read::wait_for_end;
 use super::view::outcome_view;
-use crate::extract::{Caller, HalfClose, Params, Trace, idempotency_key, read_body};
+use crate::extract::{HalfClose, Params, Trace, idempotency_key, read_body};
 use crate::hub::{Hub, record_message_attributes};
 use crate::json;
 use crate::load::ShedClass;
@@ -31,6 +31,7 @@ use crate::v1::admission::{
     AcceptedView, Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach,
     check_rate_limits, mark_replayed,
 };
+use crate::v1::control::ChangeRequest;
 
 /// Extra size of a body, besides content and metadata: for other fields and white space.
 const BODY_SLACK: usize = 64 << 10;
@@ -88,33 +89,33 @@ const BODY_SLACK: usize = 64 << 10;
 )]
 pub(super) async fn send(
     State(hub): State<Arc<Hub>>,
-    caller: Caller,
+    change: ChangeRequest,
     Extension(trace): Extension<Trace>,
     half_close: HalfClose,
     mut params: Params,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     // Read the request.
-    caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
+    change.caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
     let allow_unregistered = params.flag("allow_unregistered");
     let scope = if params.flag("hold") { CommitScope::Hold } else { CommitScope::Immediate };
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS);
     let is_dry_run = params.flag("dry_run");
     let original = OriginalMessage::from_params(&mut params);
     params.finish()?;
-    let context = MessageContext { idempotency_key: idempotency_key(&headers)?, ..MessageContext::default() };
+    let context =
+        MessageContext { idempotency_key: idempotency_key(&change.headers)?, ..MessageContext::default() };
     let options = hub.options.get();
     let limits = &options.limits;
     let max_body_bytes = limits.max_content_bytes + limits.max_metadata_bytes + BODY_SLACK;
-    let body = read_body(&hub, &headers, body, max_body_bytes, false).await?;
+    let body = read_body(&hub, &change.headers, body, max_body_bytes, false).await?;
     let text = json::text(&body.bytes)?;
 
     // Check the message, its sender and its target.
     let deadline = hub.deadline();
     let admission = Admission {
         hub: &hub,
-        caller: &caller,
+        caller: &change.caller,
         trace: &trace,
         scope,
         allow_unregistered,
@@ -134,8 +135,9 @@ pub(super) async fn send(
 
     // Apply the limits: first the load of this node, then the rates of the caller and the target.
     hub.shed(ShedClass::of(message.priority))?;
-    let long_poll = wait.map(|seconds| LongPoll::begin(&hub, half_close, seconds)).transpose()?;
-    let rate_limits = check_rate_limits(&hub, &caller, std::iter::once(&message.target), true)
+    let long_poll =
+        wait.map(|seconds| LongPoll::begin(&hub, &change.caller, half_close, seconds)).transpose()?;
+    let rate_limits = check_rate_limits(&hub, &change.caller, std::iter::once(&message.target), true)
         .await
         .inspect_err(|_| hub.metrics.refused.inc())?;
 
@@ -146,11 +148,18 @@ pub(super) async fn send(
     }
 
     // Store the message. The response shows what is left of the rates, whether that succeeds or not.
-    let accepted = store_message(&hub, message, &trace, deadline).await;
+    let is_own = change.caller.0.is_service(&message.sender);
+    let store = async {
+        let accepted = store_message(&hub, message, &trace, deadline).await?;
+        original.map_or(Ok(()), |original| original.require_new(accepted.id))?;
+        Ok(accepted)
+    };
+    let accepted = match original {
+        // Boxed, so that the audit does not enlarge the future of every send.
+        Some(original) => Box::pin(original.audited(&hub, &change, is_own, store)).await,
+        None => store.await,
+    };
     drop(body);
-    if let (Ok(accepted), Some(original)) = (&accepted, original) {
-        original.require_new(accepted.id)?;
-    }
 
     let response = match (accepted, long_poll) {
         (Ok(accepted), Some(long_poll)) => {

@@ -183,7 +183,8 @@ pub(crate) fn preview_response<'a, T: Serialize>(
     records: &'a [Record],
     view: impl FnOnce(Vec<MessageView<'a>>) -> T,
 ) -> Result<Response, Problem> {
-    let items = records.iter().map(|record| message_view(caller, record, false));
+    let visible = records.iter().filter(|record| caller.can_see(&record.message));
+    let items = visible.map(|record| message_view(caller, record, false));
     let items: Result<Vec<_>, _> = items.collect();
     Ok(json_response(&view(items.map_err(|error| corrupt_message(&error))?), Consistency::Stale))
 }

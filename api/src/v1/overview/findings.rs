@@ -40,8 +40,8 @@ pub enum Severity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
-    /// `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, or what messages wait for:
-    /// `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
+    /// or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -76,7 +76,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(
+    pub(super) fn new(
         kind: impl Into<Cow<'static, str>>,
         severity: Severity,
         explanation: impl Into<String>,

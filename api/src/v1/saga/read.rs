@@ -47,7 +47,7 @@ pub(super) async fn get(
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS).unwrap_or(0);
     params.finish()?;
     let mut found = FoundSaga::by_id(&hub, &caller, &id, consistency).await?;
-    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+    let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
     found.wait(&hub, &long_poll).await;
     Ok(long_poll.finish(found.respond(&hub, &caller, StatusCode::OK)?))
 }

@@ -76,7 +76,7 @@ pub(super) async fn start(
     let key = key.map(|key| (Arc::from(key), fingerprint(&body.bytes)));
     hub.require_formats_for_call(Formats::V0_3).await?;
     hub.shed(ShedClass::of(Priority::default()))?;
-    let long_poll = LongPoll::begin(&hub, half_close, wait)?;
+    let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
 
     // Look for a repeat first: a service may have left the registry since the first request. The state machine recognises a key
     // that another request uses from now on, but perhaps only for a minute.

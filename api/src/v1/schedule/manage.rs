@@ -22,6 +22,7 @@ use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::admission::{Admission, check_rate_limits};
 use crate::v1::control::{ChangeRequest, ChangeResult, change_response, unexpected_reply};
+use crate::v1::label;
 
 const SENDERS: [Scope; 2] = [Scope::MessagesSend, Scope::MessagesAdmin];
 /// The message, with room for the other fields and for white space.
@@ -77,9 +78,13 @@ pub(super) async fn put(
     // An operator who changes a schedule does not take it from its service.
     let definition = input.admit(&admission, old.map(|old| &old.definition.message.sender)).await?;
 
+    label::authorize(&hub, caller, definition.label.as_deref(), Scope::MessagesAdmin).await?;
+
     let changed = if is_dry_run {
-        let schedule =
-            Schedule::put(old, name, definition, input.enabled, hub.clock.moment().date, state.revision);
+        let is_locked =
+            only_sender(caller)?.is_some_and(|sender| state.is_disabled_by_operator(&name, sender));
+        let enabled = if is_locked { Some(false) } else { input.enabled };
+        let schedule = Schedule::put(old, name, definition, enabled, hub.clock.moment().date, state.revision);
         ChangeResult {
             index: state.revision,
             reply: Reply::Schedule { schedule: Arc::new(schedule), created: false },
@@ -165,7 +170,8 @@ pub(super) async fn disable(
 
 /// Run a schedule now
 ///
-/// Also while it is disabled, or its last message is open. The next runs stay as they are. It counts under the rate limits.
+/// Also while its last message is open, or it is disabled. If an operator has disabled it, this needs `messages:admin`.
+/// The next runs stay as they are. It counts under the rate limits.
 #[utoipa::path(
     post,
     path = "/api/v1/schedules/{name}/run",

@@ -1,6 +1,7 @@
 //! Schedules as the API shows them.
 
 use hub_core::access::Scope;
+use hub_core::control::State;
 use hub_core::id::MessageId;
 use hub_core::message::{Priority, Status};
 use hub_core::port::Consistency;
@@ -43,6 +44,10 @@ pub(super) struct ScheduleView<'a> {
     catch_up: &'static str,
     /// Whether it fires by itself.
     enabled: bool,
+    /// True if an operator has disabled it. Its sender can then neither enable nor run it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    disabled_by_operator: bool,
     /// Names the manifest that manages it.
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<&'a str>,
@@ -153,8 +158,11 @@ pub(super) async fn views<'a>(
     schedules: &[&'a Schedule],
 ) -> Result<Vec<ScheduleView<'a>>, Problem> {
     let now = hub.clock.moment().date;
-    let mut views =
-        schedules.iter().map(|schedule| view(caller, schedule, now)).collect::<Result<Vec<_>, _>>()?;
+    let state = hub.view.current();
+    let mut views = schedules
+        .iter()
+        .map(|schedule| view(caller, &state, schedule, now))
+        .collect::<Result<Vec<_>, _>>()?;
     let runs: Vec<_> = views.iter_mut().filter_map(|view| view.last_run.as_mut()).collect();
     let ids: Vec<_> = runs.iter().map(|run| run.message_id).collect();
     let deadline = hub.deadline();
@@ -169,7 +177,12 @@ pub(super) async fn views<'a>(
     Ok(views)
 }
 
-fn view<'a>(caller: &Caller, schedule: &'a Schedule, now: Timestamp) -> Result<ScheduleView<'a>, Problem> {
+fn view<'a>(
+    caller: &Caller,
+    state: &State,
+    schedule: &'a Schedule,
+    now: Timestamp,
+) -> Result<ScheduleView<'a>, Problem> {
     let Definition { timing, message, is_publication, overlap, catch_up, label } = &*schedule.definition;
     let (cron, time_zone, every_seconds) = match timing {
         Timing::Cron { expression, time_zone } => (Some(&**expression), Some(&**time_zone), None),
@@ -203,6 +216,8 @@ fn view<'a>(caller: &Caller, schedule: &'a Schedule, now: Timestamp) -> Result<S
         overlap: overlap.as_str(),
         catch_up: catch_up.as_str(),
         enabled: schedule.enabled,
+        disabled_by_operator: !schedule.enabled
+            && state.is_disabled_by_operator(&schedule.name, &message.sender),
         label: label.as_deref(),
         next_runs: next_runs.take(NEXT_RUNS).map(|date| timing.format(date)).collect(),
         last_run: schedule.last_run.map(|run| ScheduleRunView {

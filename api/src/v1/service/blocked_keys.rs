@@ -97,7 +97,7 @@ pub(super) async fn list(
     // Keys are part of the messages.
     caller.require_any(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
     let name = service_name(&name)?;
-    if !caller.0.is_service(&name) && !caller.can_see_all() {
+    if !caller.0.is_target(&name, hub.clock.now()) && !caller.can_see_all() {
         caller.require(Scope::MessagesTrack)?;
     }
     params.finish()?;

@@ -32,6 +32,7 @@ use crate::problem::Problem;
 use crate::v1::control::{
     ChangeRequest, ChangeResult, change_response, set_etag, set_revision_headers, submit,
 };
+use crate::v1::label;
 use crate::v1::{PREFIX, name_use};
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
@@ -80,6 +81,7 @@ pub(super) async fn register(
     let breakers = hub.view.current().breaker_defaults;
     let mut parsed = parse::registration(&body.bytes, generate_secret(&hub), breakers, &hub.urls)?;
     change.caller.require_owner(&parsed.registration.name)?;
+    label::authorize(&hub, &change.caller, parsed.registration.label.as_deref(), Scope::ClusterAdmin).await?;
     merge_with_registered(&hub, &mut parsed, expected == Some(IfMatch::Any)).await?;
     keep_mode_and_ordering(&hub, &mut parsed).await?;
     authorize_strict(&hub, &change.caller, &parsed.registration).await?;

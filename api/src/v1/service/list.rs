@@ -248,7 +248,7 @@ pub(super) async fn backlog(
     params: Params,
 ) -> Result<Response, Problem> {
     let name = service_name(&name)?;
-    if !(caller.0.has_scope(Scope::MessagesRead) && caller.0.is_service(&name)) {
+    if !(caller.0.has_scope(Scope::MessagesRead) && caller.0.is_target(&name, hub.clock.now())) {
         caller.require_any(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?;
     }
     params.finish()?;

@@ -151,6 +151,7 @@ pub(super) async fn watch(
     params.finish()?;
     respond(
         &hub,
+        caller.clone(),
         &headers,
         half_close,
         query,

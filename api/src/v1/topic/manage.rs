@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Registration, TopicCommand};
+use hub_core::control::{Command, Refusal, Registration, TopicCommand};
 use hub_core::error::code;
 use hub_core::registry::DeliveryMode;
 use hub_types::topic::{TopicInput, TopicView};
@@ -107,6 +107,11 @@ pub(super) async fn delete(
     change.require_path_only(&hub, params, body).await?;
 
     let state = hub.read_control(true, hub.deadline()).await?;
+    if state.operator_pause(&topic).is_some() && !change.caller.0.has_scope(Scope::ClusterAdmin) {
+        return change
+            .audited(&hub, "topic.delete", name, async { Err(Refusal::OperatorDecision.into()) })
+            .await;
+    }
     if !force && state.topic(&topic).is_some() {
         name_use::check_removal(&hub, &state, &topic).await?;
     }

@@ -23,6 +23,7 @@ use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
+use crate::v1::label;
 
 /// Most items in a list of a filter.
 const MAX_ITEMS: usize = 100;
@@ -62,6 +63,7 @@ pub(super) async fn subscribe(
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let subscription = Arc::new(parse(&body.bytes)?);
+    label::authorize(&hub, &change.caller, subscription.label.as_deref(), Scope::ClusterAdmin).await?;
     authorize_strict(&hub, &change, &topic, &service, &subscription).await?;
 
     let mut view = subscription_view(&service, &subscription);

@@ -52,7 +52,7 @@ fn a_key_names_its_saga_until_that_is_forgotten_a_minute_after_its_end() {
 }
 
 #[test]
-fn open_sagas_are_limited_by_their_number_and_their_size() {
+fn open_sagas_are_limited_by_number_and_size_with_room_for_light_owners() {
     for (content, expected) in [(2, MAX_OPEN), (60_000, 1_111)] {
         let mut definition = definition("c");
         definition.steps[0].action.content = "1".repeat(content).into();
@@ -60,6 +60,10 @@ fn open_sagas_are_limited_by_their_number_and_their_size() {
         let state = &mut upgraded().state;
         let refusal = (0..20_000).find_map(|number| start(state, id(number), &definition).err());
         assert_eq!((refusal, state.sagas.open().len()), (Some(Refused::TooMany.into()), expected));
+
+        let light = Arc::new(Definition { owner: "light".into(), ..Definition::clone(&definition) });
+        assert!(start(&mut State { formats: Formats::V0_3, ..state.clone() }, id(20_000), &light).is_err());
+        assert!(start(state, id(20_000), &light).is_ok());
     }
 }
 

@@ -141,3 +141,25 @@ fn at_the_limit_a_schedule_can_be_changed_but_not_added() {
     assert_eq!(set(MAX_SCHEDULES), Err(Refused::TooMany.into()));
     assert!(set(0).is_ok());
 }
+
+#[test]
+fn a_light_sender_gets_a_schedule_above_the_limit_once_the_upgrade_is_finished() {
+    let state = &mut upgraded().state;
+    for number in 0..MAX_SCHEDULES {
+        apply_change(state, &format!("s{number}").parse().unwrap(), None, date(0), &put(1, "1")).unwrap();
+    }
+    let mut other = Definition::clone(&state.schedules.values().next().unwrap().definition);
+    other.message.sender = "mail".parse().unwrap();
+
+    assert!(has_room(state, &other));
+    assert!(!has_room(&State { formats: Formats::V0_3, ..state.clone() }, &other));
+}
+
+#[test]
+fn a_snapshot_keeps_that_an_operator_has_disabled_a_schedule() {
+    let (mut machine, _) = with_schedule();
+
+    change(&mut machine, 100, ScheduleChange::SetEnabled { enabled: false });
+
+    assert!(machine.state.is_disabled_by_operator(&name(), &"shop".parse().unwrap()));
+}

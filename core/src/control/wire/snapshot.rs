@@ -17,10 +17,11 @@ use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
     KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DATABASE, KIND_SNAPSHOT_DECISIONS,
-    KIND_SNAPSHOT_DELETED_TOPICS, KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT,
-    KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE,
-    KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_SAGA,
-    KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_DELETED_TOPICS, KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING,
+    KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER,
+    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REQUESTS,
+    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE,
+    KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
 use crate::breaker::{Config, Record};
@@ -265,6 +266,13 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     if !state.deleted_topics.is_empty() {
         Envelope::required(KIND_SNAPSHOT_DELETED_TOPICS, 1, &state.deleted_topics).write(nil, &mut out);
     }
+    if !state.replaced_topics.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_REPLACED_TOPICS, 1, &state.replaced_topics).write(nil, &mut out);
+    }
+    if !state.disabled_schedules.is_empty() {
+        Envelope::required(KIND_SNAPSHOT_DISABLED_SCHEDULES, 1, &state.disabled_schedules)
+            .write(nil, &mut out);
+    }
     for one in state.jobs.all().values() {
         job::snapshot_part(one).write(nil, &mut out);
     }
@@ -377,6 +385,8 @@ fn decode_part(
         }
         (KIND_SNAPSHOT_RESTORED_SAGAS, 1) => state.restored_sagas = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_DELETED_TOPICS, 1) => state.deleted_topics = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_REPLACED_TOPICS, 1) => state.replaced_topics = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_DISABLED_SCHEDULES, 1) => state.disabled_schedules = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_JOB, 1) => state.jobs.put(decode_body::<JobV1>(&envelope.body)?.into()),
         (KIND_SNAPSHOT_JOB, 2) => state.jobs.put(job::decode_part_v2(&envelope.body)?),
         (KIND_SNAPSHOT_ORIGINS, 1) => {

@@ -355,7 +355,9 @@ impl Model {
         }
         self.registered(parts)?;
         let open = self.open();
-        if open >= *limit {
+        let own = self.all.values().filter(|one| one.owner == *owner && one.ended().is_none()).count() as u64;
+        let room = if 10 * own < *limit { limit + limit / 2 } else { *limit };
+        if open >= room {
             return Err(ModelReply::No("too many", open));
         }
         let ids: BTreeSet<u8> = parts.iter().map(|part| part.id).collect();

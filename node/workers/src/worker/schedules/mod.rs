@@ -1,6 +1,7 @@
 //! Drives schedules on the leader of `control`: records each run when it is due, and sends what is recorded.
 
 mod metrics;
+mod rate_limit;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use hub_core::schedule::{Due, Firing, Overlap, Schedule, Skip, SkipReason, Timet
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use self::metrics::Metrics;
+pub use self::rate_limit::RunLimiter;
 use super::dead_letter_log::{self, DeadLetterEvent};
 use super::driver::{Ports, StepError, retry};
 use crate::lifecycle::{ShutdownTokens, Worker};
@@ -28,6 +30,7 @@ const OVERLAP_WINDOW: u32 = 100;
 /// Drives schedules while this node leads.
 pub struct ScheduleDriver {
     ports: Arc<Ports>,
+    limiter: Arc<RunLimiter>,
     metrics: Metrics,
 }
 
@@ -36,8 +39,16 @@ impl ScheduleDriver {
     ///
     /// # Errors
     /// Its metrics are registered already.
-    pub fn new(ports: Ports, registry: &prometheus::Registry) -> Result<Self, prometheus::Error> {
-        Ok(Self { metrics: Metrics::register(registry, ports.registry.clone())?, ports: Arc::new(ports) })
+    pub fn new(
+        ports: Ports,
+        limiter: RunLimiter,
+        registry: &prometheus::Registry,
+    ) -> Result<Self, prometheus::Error> {
+        Ok(Self {
+            metrics: Metrics::register(registry, ports.registry.clone())?,
+            ports: Arc::new(ports),
+            limiter: Arc::new(limiter),
+        })
     }
 
     async fn lead(&self, tokens: &ShutdownTokens) {
@@ -46,7 +57,7 @@ impl ScheduleDriver {
         tokio::select! {
             biased;
             () = ports.for_each_change(|before, after| self.metrics.record_changes(before, after)) => {}
-            () = ports.for_each_entry(|state| &state.schedules, |schedule| run_timer(Arc::clone(ports), schedule)) => {}
+            () = ports.for_each_entry(|state| &state.schedules, |schedule| run_timer(Arc::clone(ports), Arc::clone(&self.limiter), schedule)) => {}
             () = ports.for_each_entry(|state| &state.firings, |firing| send(Arc::clone(ports), firing, dead.clone())) => {}
             () = dead_letter_log::log(dead_letters, tokens.soft.clone()) => {}
         }
@@ -62,13 +73,14 @@ impl Worker for ScheduleDriver {
     }
 }
 
-async fn run_timer(ports: Arc<Ports>, schedule: Arc<Schedule>) {
+async fn run_timer(ports: Arc<Ports>, limiter: Arc<RunLimiter>, schedule: Arc<Schedule>) {
     if !schedule.is_ready() {
         return;
     }
     match schedule.definition.timing.timetable() {
         Ok(timetable) => {
-            retry("record the run of a schedule", || record_next_run(&ports, &schedule, &timetable)).await
+            retry("record the run of a schedule", || record_next_run(&ports, &limiter, &schedule, &timetable))
+                .await
         }
         Err(errors) => {
             tracing::error!(schedule = %schedule.name, ?errors, "a schedule does not fire while this node leads: upgrade the node")
@@ -77,7 +89,12 @@ async fn run_timer(ports: Arc<Ports>, schedule: Arc<Schedule>) {
 }
 
 /// Waits until the next run is due, and records it as fired or skipped.
-async fn record_next_run(ports: &Ports, schedule: &Schedule, timetable: &Timetable) -> Result<(), StepError> {
+async fn record_next_run(
+    ports: &Ports,
+    limiter: &RunLimiter,
+    schedule: &Schedule,
+    timetable: &Timetable,
+) -> Result<(), StepError> {
     let (date, skip_reason) = loop {
         let now = ports.clock.moment().date;
         match schedule.due(timetable, now) {
@@ -89,7 +106,10 @@ async fn record_next_run(ports: &Ports, schedule: &Schedule, timetable: &Timetab
     let (name, revision) = (schedule.name.clone(), schedule.revision);
     let command = match skip_reason {
         Some(reason) => ScheduleCommand::Skip { name, revision, skip: Skip { date, reason } },
-        None => ScheduleCommand::Fire { name, revision, date },
+        None => {
+            limiter.acquire(&schedule.definition.message).await;
+            ScheduleCommand::Fire { name, revision, date }
+        }
     };
     ports.propose(Command::Schedule(command)).await
 }

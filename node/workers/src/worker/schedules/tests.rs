@@ -1,10 +1,12 @@
 //! The driver against the real store, in a cluster whose time is a day ahead of the date.
 
 use hub_core::control::ScheduleChange;
+use hub_core::limit::{Rate, Rates};
 use hub_core::message::Template;
 use hub_core::port::{BacklogLimits, MessageStore};
 use hub_core::schedule::{CatchUp, Definition, Timing};
 use hub_core::time::Timestamp;
+use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
 
 use super::*;
@@ -29,8 +31,16 @@ fn hourly() -> Definition {
 
 impl Fixture {
     async fn start(backlog: BacklogLimits) -> Self {
+        Self::with_rates(backlog, Rates::default()).await
+    }
+
+    async fn with_rates(backlog: BacklogLimits, rates: Rates) -> Self {
         let mut harness = DriverHarness::new(backlog).await;
-        harness.spawn(ScheduleDriver::new(harness.ports.clone(), &prometheus::Registry::new()).unwrap());
+        let cache = LocalCache::new(harness.ports.clock.clone(), Arc::new(|| 1));
+        let limiter = RunLimiter::new(Arc::new(cache), rates.into());
+        harness.spawn(
+            ScheduleDriver::new(harness.ports.clone(), limiter, &prometheus::Registry::new()).unwrap(),
+        );
         Self(harness)
     }
 
@@ -196,4 +206,17 @@ async fn a_run_that_finds_the_backlog_full_becomes_a_dead_letter() {
     fixture.put(hourly());
     fixture.pass(HOUR).await;
     assert_eq!(fixture.0.messages().await[0].dead_reason.as_deref(), Some("backlog_full"));
+}
+
+#[tokio::test]
+async fn runs_wait_for_the_rate_limit_of_their_sender() {
+    let rates = Rates { caller: Rate::per_second(1, 1), target: None };
+    let fixture = Fixture::with_rates(BacklogLimits::NONE, rates).await;
+    fixture.put(Definition { timing: Timing::Every { seconds: 1 }, ..hourly() });
+    let started = fixture.0.ports.clock.instant();
+
+    fixture.pass(Duration::from_secs(3)).await;
+
+    assert_eq!(fixture.runs().await.len(), 3);
+    assert!(fixture.0.ports.clock.instant() >= started + Duration::from_secs(2));
 }

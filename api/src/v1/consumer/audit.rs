@@ -1,0 +1,119 @@
+//! Records what an operator does as the consumer of another service's messages.
+
+use std::collections::HashMap;
+
+use hub_core::id::{MessageId, ServiceName};
+use parking_lot::Mutex;
+
+use crate::auth::Access;
+use crate::hub::Hub;
+use crate::problem::Problem;
+use crate::v1::control::{ChangeRequest, write_audit_records};
+
+/// How many messages a node records in a minute for each caller, service and action. Workers that run with an operator's token
+/// would otherwise fill the store with audit records.
+const MAX_PER_MINUTE: u64 = 10;
+
+/// Counts the messages of the current minute.
+#[derive(Debug, Default)]
+pub(crate) struct AuditQuota(Mutex<MinuteCounts>);
+
+#[derive(Debug, Default)]
+struct MinuteCounts {
+    minute: i64,
+    counts: HashMap<(String, ServiceName, &'static str), u64>,
+}
+
+impl AuditQuota {
+    /// Counts a message, and returns how many came before it.
+    fn count(&self, minute: i64, subject: &str, service: &ServiceName, action: &'static str) -> u64 {
+        let mut current = self.0.lock();
+        if current.minute != minute {
+            *current = MinuteCounts { minute, ..MinuteCounts::default() };
+        }
+
+        let count = current.counts.entry((subject.to_owned(), service.clone(), action)).or_default();
+        *count += 1;
+        *count - 1
+    }
+}
+
+/// The messages of one call that get audit records, as those of [`ChangeRequest::audited`].
+pub(super) struct ConsumerAudit<'a> {
+    hub: &'a Hub,
+    change: &'a ChangeRequest,
+    action: &'static str,
+    ids: Vec<MessageId>,
+    /// The services whose quota this call exceeds.
+    exceeded: Vec<ServiceName>,
+}
+
+impl<'a> ConsumerAudit<'a> {
+    /// Takes each message with its target.
+    pub(super) fn new<'m>(
+        hub: &'a Hub,
+        change: &'a ChangeRequest,
+        action: &'static str,
+        messages: impl IntoIterator<Item = (MessageId, &'m ServiceName)>,
+    ) -> Self {
+        let mut audit = Self { hub, change, action, ids: Vec::new(), exceeded: Vec::new() };
+        // Without tokens, an operator cannot be told from the service.
+        if matches!(hub.access, Access::Open(_)) {
+            return audit;
+        }
+
+        let caller = &change.caller.0;
+        let minute = hub.clock.now().as_millis() / 60_000;
+        for (id, service) in messages.into_iter().filter(|(_, service)| !caller.is_service(service)) {
+            match hub.consumer_audit.count(minute, &caller.subject, service, action) {
+                ..MAX_PER_MINUTE => audit.ids.push(id),
+                MAX_PER_MINUTE => audit.exceeded.push(service.clone()),
+                _ => {}
+            }
+        }
+        audit
+    }
+
+    /// Records the work on one message.
+    pub(super) async fn around<T>(
+        self,
+        work: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        self.asked().await;
+        let result = work.await;
+
+        if result.as_ref().err().is_none_or(Problem::had_no_effect) {
+            let is_done = result.is_ok();
+            self.ended(|_| is_done).await;
+        }
+        result
+    }
+
+    pub(super) async fn asked(&self) {
+        self.write(self.ids.iter().map(|id| (".asked", id.to_string())).collect()).await;
+    }
+
+    pub(super) async fn ended(self, is_done: impl Fn(MessageId) -> bool) {
+        let messages = self.ids.iter().map(|id| (if is_done(*id) { "" } else { ".refused" }, id.to_string()));
+        let services = self.exceeded.iter().map(|service| (".more", service.to_string()));
+        let records = messages.chain(services).collect();
+        self.write(records).await;
+    }
+
+    /// Takes the suffix of each action with its target.
+    async fn write(&self, entries: Vec<(&str, String)>) {
+        if entries.is_empty() {
+            return;
+        }
+
+        let mut records = Vec::new();
+        for (suffix, target) in entries {
+            records.push(self.change.audit_record(
+                self.hub,
+                format!("{}{suffix}", self.action).into(),
+                target.into(),
+            ));
+        }
+        write_audit_records(self.hub, records).await;
+    }
+}
