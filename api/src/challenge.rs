@@ -10,7 +10,7 @@ pub(crate) fn challenge(code: Code, detail: &str, scope: Option<Scope>) -> Optio
     let mut text = "Bearer realm=\"message-hub\"".to_owned();
     match code {
         code::NO_TOKEN => {}
-        code::BAD_TOKEN | code::EXPIRED_TOKEN => {
+        code::BAD_TOKEN | code::EXPIRED_TOKEN | code::REVOKED_TOKEN => {
             text.push_str(", error=\"invalid_token\"");
             if detail.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
                 text.push_str(&format!(", error_description=\"{detail}\""));

@@ -147,6 +147,9 @@ impl Hub {
     /// When the registry holds metrics of these names already.
     pub fn new(ports: Ports) -> Result<Arc<Self>, prometheus::Error> {
         let metrics = Arc::new(Metrics::register(&ports.registry)?);
+        let counters = Arc::clone(&metrics);
+        ports.stats.on_denial(move |denial| counters.denied(denial.mode));
+
         Ok(Arc::new(Self {
             load: LoadShedder::new(ports.options.clone(), metrics.in_flight.clone()),
             store: ports.store,

@@ -12,6 +12,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::json::{parse_integer, pointer};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+use serde_path_to_error::Segment;
 
 use self::shape::{MAX_FIELDS, as_str, type_name};
 use crate::problem::Problem;
@@ -71,6 +72,27 @@ pub fn read_valid<'a, T>(
 ) -> Result<T, Problem> {
     let (value, errors) = read_fields(body, read)?;
     if errors.is_empty() { Ok(value) } else { Err(Problem::fields(errors)) }
+}
+
+/// Reads a body into a type with a derived `Deserialize`.
+///
+/// # Errors
+/// `NOT_JSON` if the body is not JSON; otherwise the first field that does not fit.
+pub fn deserialize<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    // Serde would also take an array for a struct.
+    let mut errors = Vec::new();
+    read_object(body, &mut errors)?;
+    if !errors.is_empty() {
+        return Err(Problem::fields(errors));
+    }
+
+    serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text(body)?)).map_err(|error| {
+        let segments = error.path().iter().map(|segment| match segment {
+            Segment::Seq { index } => format!("/{index}"),
+            other => pointer(&other.to_string()),
+        });
+        Problem::fields(vec![FieldError::invalid(segments.collect::<String>(), error.inner().to_string())])
+    })
 }
 
 /// JSON text from the control state, to be shown as it is. It was checked before it was stored.

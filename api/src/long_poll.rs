@@ -24,6 +24,7 @@ pub(crate) struct WaitTime(pub(crate) Duration);
 /// The right of a request to wait.
 pub(crate) struct LongPoll<'a> {
     hub: &'a Hub,
+    caller: &'a Caller,
     half_close: HalfClose,
     started: Instant,
     wait: Duration,
@@ -48,6 +49,7 @@ impl<'a> LongPoll<'a> {
 
         Ok(Self {
             hub,
+            caller,
             half_close,
             started: hub.clock.instant(),
             wait: Duration::from_secs(seconds.into()),
@@ -55,7 +57,7 @@ impl<'a> LongPoll<'a> {
         })
     }
 
-    /// Completes when the time is over, the node stops, or the client has stopped sending.
+    /// Completes when the time is over, the node stops, the token is revoked, or the client has stopped sending.
     pub(crate) async fn over(&self) {
         if self.wait.is_zero() {
             return;
@@ -64,6 +66,7 @@ impl<'a> LongPoll<'a> {
         tokio::select! {
             () = tokio::time::sleep_until((self.started + self.wait).into()) => {}
             () = shutdown.cancelled() => {}
+            () = self.caller.revoked(self.hub) => {}
             () = self.half_close.wait() => {}
         }
     }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
+use hub_core::access::AccessMode;
 use parking_lot::RwLock;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
@@ -27,6 +28,9 @@ pub struct Metrics {
     pub replayed: IntCounter,
     /// Messages refused.
     pub refused: IntCounter,
+    /// Requests whose token is signed with `OTHER_SECRET_KEY`.
+    pub other_key_requests: IntCounter,
+    denials: IntCounterVec,
     requests: IntCounterVec,
     seconds: HistogramVec,
     rejected: IntCounterVec,
@@ -97,6 +101,17 @@ impl Metrics {
                 ),
                 &["result"],
             )?,
+            other_key_requests: IntCounter::new(
+                "hub_auth_other_key_requests_total",
+                "Requests whose token is signed with OTHER_SECRET_KEY",
+            )?,
+            denials: IntCounterVec::new(
+                Opts::new(
+                    "hub_access_denials_total",
+                    "What access rules have not allowed, by mode: enforce or report",
+                ),
+                &["mode"],
+            )?,
             series: RwLock::default(),
         };
         registry.register(Box::new(metrics.in_flight.clone()))?;
@@ -108,6 +123,12 @@ impl Metrics {
         registry.register(Box::new(metrics.rejected.clone()))?;
         registry.register(Box::new(metrics.rate_limited.clone()))?;
         registry.register(Box::new(metrics.waits.clone()))?;
+        registry.register(Box::new(metrics.other_key_requests.clone()))?;
+        registry.register(Box::new(metrics.denials.clone()))?;
+
+        for mode in AccessMode::ALL {
+            metrics.denials.with_label_values(&[mode.as_str()]);
+        }
         Ok(metrics)
     }
 
@@ -126,6 +147,11 @@ impl Metrics {
     /// Counts a rejected request or connection.
     pub fn rejected(&self, reason: &'static str) {
         self.rejected.with_label_values(&[reason]).inc();
+    }
+
+    /// Counts something that an access rule does not allow.
+    pub fn denied(&self, mode: AccessMode) {
+        self.denials.with_label_values(&[mode.as_str()]).inc();
     }
 
     /// Counts messages refused by this limit.

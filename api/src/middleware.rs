@@ -113,8 +113,8 @@ const UNMATCHED_ROUTE: &str = "unmatched";
 /// Paths for probes and metrics.
 const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
 
-/// Operators need the circuit breakers most when the node is overloaded.
-const BREAKERS_PATH: &str = "/api/v1/circuit-breakers";
+/// Operators need these most when the node is overloaded.
+const EMERGENCY_PATHS: [&str; 2] = ["/api/v1/circuit-breakers", "/api/v1/revocations"];
 
 tokio::task_local! {
     /// The page for people that this task makes.
@@ -198,7 +198,7 @@ impl RequestContext {
 
     /// Whether it is answered even if the node is overloaded.
     fn is_never_shed(&self) -> bool {
-        self.is_probe() || self.route().starts_with(BREAKERS_PATH)
+        self.is_probe() || EMERGENCY_PATHS.iter().any(|path| self.route().starts_with(path))
     }
 
     fn route(&self) -> &str {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hub_core::access::Scope;
+use hub_core::access::{Denial, Scope};
 use hub_core::breaker::Refused;
 use hub_core::control::Refusal;
 use hub_core::error::{FieldError, code};
@@ -56,6 +56,12 @@ impl From<StoreError> for Problem {
                 Self::new(code::INTERNAL, format!("this node's copy of the data is damaged: {reason}"))
             }
         }
+    }
+}
+
+impl From<Denial> for Problem {
+    fn from(denial: Denial) -> Self {
+        Self::new(code::ACCESS_DENIED, denial.to_string())
     }
 }
 

@@ -211,6 +211,11 @@ impl Problem {
                 let pointer = format!("{pointer}/target_service");
                 Ok(vec![FieldError { pointer, code: self.code, detail: self.detail.into_owned() }])
             }
+            None if self.code == code::ACCESS_DENIED => Ok(vec![FieldError {
+                pointer: pointer.to_owned(),
+                code: self.code,
+                detail: self.detail.into_owned(),
+            }]),
             _ => Err(self),
         }
     }

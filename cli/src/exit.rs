@@ -62,7 +62,7 @@ impl From<TokenError> for Failure {
     fn from(error: TokenError) -> Self {
         match error {
             TokenError::ShortKey { .. } => Self::Usage(error.to_string()),
-            TokenError::Signing(_) => Self::failed(error),
+            TokenError::Signing(_) | TokenError::Randomness(_) => Self::failed(error),
         }
     }
 }

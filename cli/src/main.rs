@@ -1,5 +1,6 @@
 //! The `message-hub` binary: one file for each command, one that prints, and one that turns failures into exit codes.
 
+mod access;
 mod allocator;
 mod arg_parsers;
 mod args;
@@ -39,6 +40,7 @@ mod participant;
 mod queues;
 mod recover;
 mod relay;
+mod revocations;
 mod sagas;
 mod schedules;
 mod serve;
@@ -93,10 +95,12 @@ enum Command {
     Topics(topics::Args),
     /// Send messages at fixed times.
     Schedules(schedules::Args),
-    /// Make services, topics, subscriptions and schedules match a YAML file.
+    /// Make services, topics, subscriptions, schedules and access rules match a YAML file.
     Apply(manifest::apply::Args),
-    /// Print services, topics, subscriptions and schedules as a file for `apply`.
+    /// Print services, topics, subscriptions, schedules and access rules as a file for `apply`.
     Export(manifest::export::Args),
+    /// Say who may send to a service or a topic, and who may subscribe.
+    Access(access::Args),
     /// Show and control circuit breakers.
     Breakers(breakers::Args),
     /// Begin, end and show distributed transactions.
@@ -127,6 +131,8 @@ enum Command {
     Certs(certs::Args),
     /// Create an access token.
     Token(token::Args),
+    /// Revoke tokens.
+    Revocations(revocations::Args),
     /// Explain an error code: cause and cure.
     Explain(explain::Args),
     /// Name the clusters that you work with, and choose one.
@@ -188,6 +194,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Schedules(args) => block_on(schedules::run(args)),
         Command::Apply(args) => block_on(manifest::apply::run(args)),
         Command::Export(args) => block_on(manifest::export::run(args)),
+        Command::Access(args) => block_on(access::run(args)),
         Command::Breakers(args) => block_on(breakers::run(args)),
         Command::Transactions(args) => block_on(transactions::run(args)),
         Command::Sagas(args) => block_on(sagas::run(args)),
@@ -202,6 +209,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Queues(args) => block_on(queues::run(args)),
         Command::Certs(args) => certs::run(&args),
         Command::Token(args) => token::run(args),
+        Command::Revocations(args) => block_on(revocations::run(args)),
         Command::Explain(args) => explain::run(args),
         Command::Context(args) => context::run(args),
         Command::Completions(args) => completions::run(args),

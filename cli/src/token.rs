@@ -83,14 +83,16 @@ fn normalize_key(text: &str) -> SecretString {
 
 /// The service that a token speaks for. The token is not checked here: the hub does that.
 pub(super) fn subject(token: &SecretString) -> Option<String> {
+    unverified_claims(token.expose_secret())?.get("sub")?.as_str().map(str::to_owned)
+}
+
+/// `None` if the text is no token.
+pub(super) fn unverified_claims(token: &str) -> Option<serde_json::Value> {
     use base64::Engine as _;
-    #[derive(serde::Deserialize)]
-    struct Subject {
-        sub: String,
-    }
-    let payload = token.expose_secret().split('.').nth(1)?;
+
+    let payload = token.split('.').nth(1)?;
     let json = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(payload).ok()?;
-    serde_json::from_slice::<Subject>(&json).ok().map(|subject| subject.sub)
+    serde_json::from_slice(&json).ok()
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         .route("/ui/services", get(handler(pages::services::list)))
         .route("/ui/services/{name}", get(handler(pages::services::detail)))
         .route("/ui/topics", get(handler(pages::topics::list)))
+        .route("/ui/access", get(handler(pages::access::page)))
         .route("/ui/breakers", get(handler(pages::breakers::page)))
         .route("/ui/transactions", get(handler(pages::transactions::list)))
         .route("/ui/transactions/{id}", get(handler(pages::transactions::detail)))

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dagre::graph::{Graph, GraphOptions};
 use dagre::layout::types::LabelPos;
 use dagre::{EdgeLabel, GraphLabel, LayoutOptions, NodeLabel, Point, RankDir};
+use hub_types::access::AccessMode;
 use serde::Serialize;
 
 use crate::filters::shorten;
@@ -53,6 +54,7 @@ struct Edge<'a> {
     target: &'a str,
     is_from_topic: bool,
     failing: bool,
+    denied: Option<AccessMode>,
     rate: f64,
     thickness: f64,
     /// For SVG.
@@ -97,7 +99,7 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
             height: place.height,
         })
     };
-    let edge = |Flow { sender, target, failing, traffic }: &'a Flow| {
+    let edge = |Flow { sender, target, failing, denied, traffic }: &'a Flow| {
         let place = graph.edge(sender, target, None)?;
         // The root keeps slow flows apart beside a fast one.
         let thickness = (MAX_THICKNESS * (traffic.rate / fastest).sqrt()).max(1.5);
@@ -106,6 +108,7 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
             target,
             is_from_topic: topics.contains(sender.as_str()),
             failing: *failing,
+            denied: *denied,
             rate: traffic.rate,
             thickness,
             path: curve(&route(graph.node(sender)?, &place.points, graph.node(target)?)?)?,
@@ -220,7 +223,7 @@ mod tests {
     fn flow(sender: impl ToString, target: impl ToString, failing: bool) -> Flow {
         let mut traffic = Traffic::default();
         traffic.rate = 1.0;
-        Flow { sender: sender.to_string(), target: target.to_string(), failing, traffic }
+        Flow { sender: sender.to_string(), target: target.to_string(), failing, denied: None, traffic }
     }
 
     #[test]

@@ -7,7 +7,7 @@ const READ_OWN: &str = "messages:read";
 
 /// The pages of the menu: path below the console's own, name, and the scopes that the API accepts for the page's calls. One scope
 /// is enough.
-const PAGES: [(&str, &str, &str); 11] = [
+const PAGES: [(&str, &str, &str); 12] = [
     ("", "Overview", "services:read messages:admin cluster:admin"),
     ("/messages", "Messages", "messages:read messages:track messages:admin"),
     ("/dead-letters", "Dead letters", "messages:read messages:track messages:admin"),
@@ -17,6 +17,7 @@ const PAGES: [(&str, &str, &str); 11] = [
     ("/breakers", "Circuit breakers", "services:read breakers:admin cluster:admin"),
     ("/transactions", "Transactions", "transactions cluster:admin"),
     ("/sagas", "Sagas", "transactions cluster:admin"),
+    ("/access", "Access", "services:read cluster:admin"),
     ("/cluster", "Cluster", "services:read cluster:admin"),
     ("/audit", "Audit log", "cluster:admin breakers:admin messages:admin"),
 ];

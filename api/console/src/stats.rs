@@ -1,6 +1,7 @@
 //! Reads the traffic statistics, and prepares them for `traffic.html`.
 
 use axum::http::StatusCode;
+use hub_types::access::AccessMode;
 use hub_types::time::Timestamp;
 use minijinja::{Value, context};
 use serde::Deserialize;
@@ -50,6 +51,7 @@ pub(crate) struct Flow {
     pub(crate) sender: String,
     pub(crate) target: String,
     pub(crate) failing: bool,
+    pub(crate) denied: Option<AccessMode>,
     pub(crate) traffic: Traffic,
 }
 

@@ -9,6 +9,8 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &str)] = files![
+    "access.html",
+    "access_parts.html",
     "audit.html",
     "base.html",
     "breakers.html",

@@ -143,7 +143,7 @@ fn menu(text: &str) -> String {
 
 #[test]
 fn the_menu_lists_what_the_token_opens() {
-    let all = "Overview, Messages, Dead letters, Services, Topics, Schedules, Circuit breakers, Transactions, Sagas, Cluster, Audit log, API";
+    let all = "Overview, Messages, Dead letters, Services, Topics, Schedules, Circuit breakers, Transactions, Sagas, Access, Cluster, Audit log, API";
     assert_eq!(menu(&page(api("/api/v1/other", Value::Null), "/ui/nowhere")), all);
     let of = |service, scopes: &[&str]| {
         // This page cannot be opened, and keeps the menu.
@@ -157,7 +157,10 @@ fn the_menu_lists_what_the_token_opens() {
     );
     assert_eq!(of(None, &["messages:read"]), "API", "the token has no messages of its own");
     assert_eq!(of(None, &["messages:track"]), "Messages, Dead letters, Schedules, API");
-    assert_eq!(of(None, &["services:read"]), "Overview, Services, Topics, Circuit breakers, Cluster, API");
+    assert_eq!(
+        of(None, &["services:read"]),
+        "Overview, Services, Topics, Circuit breakers, Access, Cluster, API"
+    );
 }
 
 #[test]

@@ -33,6 +33,8 @@ pub(super) struct VerificationKey {
     pub(super) algorithm: Algorithm,
     pub(super) decoding: DecodingKey,
     pub(super) validation: Validation,
+    /// Whether it is `OTHER_SECRET_KEY`.
+    pub(super) is_other_secret: bool,
 }
 
 impl VerificationKey {
@@ -48,7 +50,7 @@ impl VerificationKey {
         validation.validate_exp = false;
         validation.validate_nbf = false;
         validation.validate_aud = false;
-        Self { kid, algorithm, decoding, validation }
+        Self { kid, algorithm, decoding, validation, is_other_secret: false }
     }
 }
 
@@ -70,11 +72,25 @@ impl KeySet {
     ///
     /// # Errors
     /// `ShortSecret` below 32 bytes.
-    pub fn with_secret(mut self, secret: &[u8]) -> Result<Self, KeyError> {
+    pub fn with_secret(self, secret: &[u8]) -> Result<Self, KeyError> {
+        self.with_symmetric_key(secret, false)
+    }
+
+    /// Adds `OTHER_SECRET_KEY`. A metric counts the requests that use it.
+    ///
+    /// # Errors
+    /// `ShortSecret` below 32 bytes.
+    pub fn with_other_secret(self, secret: &[u8]) -> Result<Self, KeyError> {
+        self.with_symmetric_key(secret, true)
+    }
+
+    fn with_symmetric_key(mut self, secret: &[u8], is_other_secret: bool) -> Result<Self, KeyError> {
         if secret.len() < MIN_SECRET_BYTES {
             return Err(KeyError::ShortSecret(secret.len()));
         }
-        self.keys.push(VerificationKey::new(None, Algorithm::HS256, DecodingKey::from_secret(secret)));
+
+        let key = VerificationKey::new(None, Algorithm::HS256, DecodingKey::from_secret(secret));
+        self.keys.push(VerificationKey { is_other_secret, ..key });
         Ok(self)
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use hub_core::access::Principal;
+use hub_core::access::{Principal, TokenInfo};
 use hub_core::time::Timestamp;
 use jsonwebtoken::Algorithm;
 use parking_lot::Mutex;
@@ -143,7 +143,7 @@ impl Verifier {
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
         let mut found = Err(TokenError::NoKey);
         for key in keys.find(header.alg, header.kid.as_deref()) {
-            found = decode_claims(token, key).map(|claims| (claims, key.is_cluster_key()));
+            found = decode_claims(token, key).map(|claims| (claims, key));
             if !matches!(found, Err(TokenError::Signature)) {
                 break;
             }
@@ -154,7 +154,8 @@ impl Verifier {
                 return Err(TokenError::NoProviderKeys);
             }
         }
-        let (claims, is_own) = found?;
+        let (claims, key) = found?;
+        let is_own = key.is_cluster_key();
         let registered = RegisteredClaims::deserialize(&claims).map_err(|_| TokenError::Malformed)?;
         let audience = self.requirements.audience.as_deref();
         if audience.is_some_and(|wanted| !registered.aud.as_ref().is_some_and(|aud| aud.contains(wanted))) {
@@ -169,6 +170,12 @@ impl Verifier {
         if !is_own && principal.service.is_none() {
             principal.no_service_reason = Some(names.missing_service_hint(&claims));
         }
+        principal.token = Some(TokenInfo {
+            id: claims.get("jti").map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned)),
+            issued_at: claims.get("iat").and_then(Value::as_f64).map(|seconds| seconds as i64),
+            uses_other_key: key.is_other_secret,
+        });
+
         let leeway = LEEWAY.as_millis() as i64;
         let until_ms = seconds_to_ms(registered.exp.ok_or(TokenError::NoExpiry)?).saturating_add(leeway);
         let from_ms = registered.nbf.map_or(i64::MIN, |nbf| seconds_to_ms(nbf).saturating_sub(leeway));

@@ -21,6 +21,8 @@ use crate::problem::Problem;
 /// After this time, a node has asked again for the keys of an identity provider that did not answer.
 const JWKS_RETRY_AFTER: Duration = Duration::from_secs(5);
 
+const REVOCATION_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A verified caller.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller(pub(crate) Arc<Principal>);
@@ -52,10 +54,24 @@ impl Caller {
             slot.set(&principal);
         }
 
+        if hub.view.with(|state| state.revocations.covers(&principal)) {
+            return Err(Problem::new(code::REVOKED_TOKEN, "the token is revoked"));
+        }
+        if principal.token.as_ref().is_some_and(|token| token.uses_other_key) {
+            hub.metrics.other_key_requests.inc();
+        }
+
         if let Some(until) = hub.view.with(|state| state.publications_until(principal.service.as_ref()?)) {
             Arc::make_mut(&mut principal).publications_until = Some(until);
         }
         Ok(Self(principal))
+    }
+
+    /// Completes when the token is revoked. It polls: a subscription would wake each waiting call for every change of the state.
+    pub(crate) async fn revoked(&self, hub: &Hub) {
+        while !hub.view.with(|state| state.revocations.covers(&self.0)) {
+            tokio::time::sleep(REVOCATION_POLL_INTERVAL).await;
+        }
     }
 
     /// Requires at least one of `scopes`.

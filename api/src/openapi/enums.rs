@@ -284,7 +284,7 @@ pub(super) const ALL: &[StringEnum] = &[
     string_enum(
         "SkipReason",
         "Why a run was left out.",
-        all!(schedule::SkipReason: Overlap, Missed),
+        all!(schedule::SkipReason: Overlap, Missed, Denied),
         &[("reason", &["ScheduleSkipView"])],
     ),
     string_enum(

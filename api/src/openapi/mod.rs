@@ -45,6 +45,7 @@ const UPDATE: &str = "UPDATE_OPENAPI";
         (name = "sagas", description = "Steps across several services that are undone if one fails."),
         (name = "schedules", description = "Messages that the hub sends at fixed times."),
         (name = "cluster", description = "Show and operate the nodes."),
+        (name = "access", description = "Who may send to whom, and which tokens are revoked."),
         (name = "audit", description = "The log of operator actions."),
         (name = "sessions", description = "Sign in from a browser."),
         (name = "health", description = "The health of this node."),

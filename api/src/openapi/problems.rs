@@ -19,12 +19,14 @@ const TOKEN: &[Code] = &[
     code::NO_TOKEN,
     code::BAD_TOKEN,
     code::EXPIRED_TOKEN,
+    code::REVOKED_TOKEN,
     code::NO_PROVIDER_KEYS,
     code::SCOPE,
     code::FOREIGN_SERVICE,
 ];
 /// Calls that any valid token may make. The node's settings can also allow them without a token.
-const ANY_TOKEN: &[Code] = &[code::NO_TOKEN, code::BAD_TOKEN, code::EXPIRED_TOKEN, code::NO_PROVIDER_KEYS];
+const ANY_TOKEN: &[Code] =
+    &[code::NO_TOKEN, code::BAD_TOKEN, code::EXPIRED_TOKEN, code::REVOKED_TOKEN, code::NO_PROVIDER_KEYS];
 /// Calls that take a body.
 const BODY: &[Code] = &[
     code::NOT_JSON,
@@ -47,6 +49,7 @@ const SEND: &[Code] = &[
     code::BACKLOG_FULL,
     code::RATE_LIMITED,
     code::TYPE_REFUSED,
+    code::ACCESS_DENIED,
     code::NO_LEADER,
     code::NODE_BEHIND,
     code::DRAINING,
@@ -218,7 +221,13 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "listTransactions" => (Some(COORDINATORS), &[CONTROL]),
         "enlistParticipants" => (
             Some(COORDINATORS),
-            &[BODY, CONTROL_WRITE, TRANSACTION, JOIN, &[code::UNKNOWN_PARTICIPANT, code::BRANCH_TAKEN]],
+            &[
+                BODY,
+                CONTROL_WRITE,
+                TRANSACTION,
+                JOIN,
+                &[code::UNKNOWN_PARTICIPANT, code::BRANCH_TAKEN, code::ACCESS_DENIED],
+            ],
         ),
         "attachMessages" => {
             (Some(COORDINATORS), &[BODY, STORE_WRITE, SEND, CONTROL_WRITE, TRANSACTION, JOIN])
@@ -240,7 +249,8 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         _ => {
             return topic_spec(operation)
                 .or_else(|| saga_spec(operation))
-                .or_else(|| schedule_spec(operation));
+                .or_else(|| schedule_spec(operation))
+                .or_else(|| access_spec(operation));
         }
     };
     Some(OperationSpec { scopes, codes })
@@ -266,7 +276,13 @@ fn topic_spec(operation: &str) -> Option<OperationSpec> {
         }
         "subscribe" => (
             SUBSCRIBERS,
-            &[BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::WRONG_MODE, code::TOO_MANY_SUBSCRIBERS]],
+            &[
+                BODY,
+                CONTROL,
+                CONTROL_WRITE,
+                NAMES,
+                &[code::WRONG_MODE, code::TOO_MANY_SUBSCRIBERS, code::ACCESS_DENIED],
+            ],
         ),
         "unsubscribe" => (SUBSCRIBERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAMES, &[code::NO_SUBSCRIPTION]]),
         _ => return None,
@@ -274,9 +290,27 @@ fn topic_spec(operation: &str) -> Option<OperationSpec> {
     Some(OperationSpec { scopes: Some(scopes), codes })
 }
 
+fn access_spec(operation: &str) -> Option<OperationSpec> {
+    const RULE: &[Code] = &[code::NO_ACCESS_RULE, code::NO_SERVICE];
+    let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
+        "listAccessRules" => (VIEWERS, &[CONTROL]),
+        "getServiceAccess" | "getTopicAccess" => (VIEWERS, &[CONTROL, RULE]),
+        "putServiceAccess" | "putTopicAccess" => {
+            (OPERATORS, &[BODY, CONTROL, CONTROL_WRITE, &[code::NO_SERVICE]])
+        }
+        "deleteServiceAccess" | "deleteTopicAccess" => (OPERATORS, &[NO_BODY, CONTROL, CONTROL_WRITE, RULE]),
+        "listRevocations" => (OPERATORS, &[CONTROL]),
+        "revokeTokens" => (OPERATORS, &[BODY, CONTROL, CONTROL_WRITE]),
+        "liftRevocation" => (OPERATORS, &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_REVOCATION]]),
+        _ => return None,
+    };
+    Some(OperationSpec { scopes: Some(scopes), codes })
+}
+
 fn saga_spec(operation: &str) -> Option<OperationSpec> {
     const CHANGE: &[Code] = &[code::NO_SAGA, code::SAGA_CONFLICT];
-    const START: &[Code] = &[code::TYPE_REFUSED, code::RATE_LIMITED, code::TOO_MANY_SAGAS];
+    const START: &[Code] =
+        &[code::TYPE_REFUSED, code::ACCESS_DENIED, code::RATE_LIMITED, code::TOO_MANY_SAGAS];
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "startSaga" => (COORDINATORS, &[BODY, STORE, CONTROL, CONTROL_WRITE, START]),
         "listSagas" => (COORDINATORS, &[CONTROL]),
@@ -301,15 +335,28 @@ fn schedule_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "listSchedules" => (VIEWERS, &[CONTROL]),
         "getSchedule" => (VIEWERS, &[CONTROL, NAME]),
-        "putSchedule" => {
-            (SENDERS, &[BODY, CONTROL, CONTROL_WRITE, &[code::TYPE_REFUSED, code::TOO_MANY_SCHEDULES]])
-        }
+        "putSchedule" => (
+            SENDERS,
+            &[
+                BODY,
+                CONTROL,
+                CONTROL_WRITE,
+                &[code::TYPE_REFUSED, code::ACCESS_DENIED, code::TOO_MANY_SCHEDULES],
+            ],
+        ),
         "deleteSchedule" | "enableSchedule" | "disableSchedule" => {
             (SENDERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAME])
         }
-        "runSchedule" => {
-            (SENDERS, &[NO_BODY, CONTROL, CONTROL_WRITE, NAME, &[code::RATE_LIMITED, code::UNSAFE]])
-        }
+        "runSchedule" => (
+            SENDERS,
+            &[
+                NO_BODY,
+                CONTROL,
+                CONTROL_WRITE,
+                NAME,
+                &[code::RATE_LIMITED, code::UNSAFE, code::ACCESS_DENIED],
+            ],
+        ),
         _ => return None,
     };
     Some(OperationSpec { scopes: Some(scopes), codes })

@@ -20,7 +20,9 @@ pub(super) async fn authorize(
     let manages_topics = caller.0.has_scope(Scope::TopicsManage);
     let is_own =
         state.label_holders(label).any(|name| caller.0.is_service(name) && state.topic(name).is_none());
-    let is_unused = state.label_holders(label).all(|name| manages_topics && state.topic(name).is_some());
+    let is_on_rule = state.access.0.values().any(|rule| rule.label.as_deref() == Some(label));
+    let is_unused =
+        !is_on_rule && state.label_holders(label).all(|name| manages_topics && state.topic(name).is_some());
     if is_own || is_unused {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! Version 1 of the API, under `/api/v1`.
 
+mod access;
 mod admission;
 pub mod audit;
 pub mod circuit_breaker;
@@ -13,6 +14,7 @@ pub mod message;
 mod name_use;
 pub mod overview;
 mod page;
+mod revocation;
 mod saga;
 mod schedule;
 pub mod service;
@@ -45,6 +47,8 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(transaction::routes())
         .merge(saga::routes())
         .merge(schedule::routes())
+        .merge(access::routes())
+        .merge(revocation::routes())
         .merge(audit::routes())
         .merge(cluster::routes())
         .merge(overview::routes())

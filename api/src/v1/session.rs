@@ -33,6 +33,9 @@ pub(super) struct SessionView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     service: Option<ServiceName>,
+    /// The token's `jti`, by which it can be revoked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_id: Option<String>,
     /// The token's scopes.
     scopes: Vec<&'static str>,
     /// Whether calls need a token. If they do not, everybody may do everything.
@@ -58,6 +61,7 @@ async fn who(
     Ok(Json(SessionView {
         subject: caller.subject.clone(),
         service: caller.service.clone(),
+        token_id: caller.token.as_ref().and_then(|token| token.id.clone()),
         scopes: caller.scopes.iter().map(|scope| scope.as_str()).collect(),
         needs_token: matches!(hub.access, Access::Tokens(_)),
     }))

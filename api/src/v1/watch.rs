@@ -93,6 +93,7 @@ pub(crate) async fn watch<W: WatchSource>(
         changes: hub.view.subscribe(),
         shutdown: hub.shutdown().announced(),
         half_close,
+        caller,
         source,
         since: since.filter(|since| is_plausible_index(*since, hub, query.consistency)),
         last_sent: None,
@@ -121,6 +122,7 @@ struct Watcher<W> {
     changes: watch::Receiver<State>,
     shutdown: CancellationToken,
     half_close: HalfClose,
+    caller: Caller,
     source: W,
     /// The index that the client has; `None` if it has nothing.
     since: Option<u64>,
@@ -132,7 +134,7 @@ struct Watcher<W> {
 /// How a wait ended.
 struct WaitOutcome {
     state: State,
-    /// Whether the content changed. If not, the time is over, the node stops, or the client has stopped sending.
+    /// Whether the content changed. If not, the time is over, the node stops, the token is revoked, or the client has stopped sending.
     changed: bool,
     /// Whether there was no need to wait.
     immediate: bool,
@@ -144,6 +146,10 @@ impl<W: WatchSource> Watcher<W> {
         loop {
             self.changes.mark_unchanged();
             let (state, at) = self.view.current_with_index(W::TOPIC);
+            if state.revocations.covers(&self.caller.0) {
+                return WaitOutcome { state, changed: false, immediate };
+            }
+
             let is_newer = self.since.is_none_or(|since| at > since);
             // Until this node has caught up with its client, it would only show old content.
             let behind = self.since.is_some_and(|since| state.revision < since);

@@ -27,7 +27,7 @@ fn unsigned(header: &Value, claims: &Value) -> String {
     format!("{}.{}", part(header), part(claims))
 }
 
-fn hs256(claims: &Value) -> String {
+pub fn hs256(claims: &Value) -> String {
     let text = unsigned(&json!({"alg": "HS256", "typ": "JWT"}), claims);
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, SECRET);
     let signature = aws_lc_rs::hmac::sign(&key, text.as_bytes());

@@ -8,6 +8,8 @@
 )]
 
 mod access;
+mod access_matrix;
+mod access_rules;
 mod audits;
 mod backlogs;
 mod backups;
@@ -45,6 +47,7 @@ mod rates;
 mod repeats;
 mod replies;
 mod reregistration;
+mod revocations;
 mod sagas;
 mod schedules;
 mod schema;

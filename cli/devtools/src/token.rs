@@ -30,6 +30,14 @@ pub struct Claims {
     pub iss: Option<String>,
 }
 
+/// Each signed token gets an id of its own, by which it can be revoked.
+#[derive(Serialize)]
+struct ClaimsWithId<'a> {
+    #[serde(flatten)]
+    claims: &'a Claims,
+    jti: String,
+}
+
 /// Why a token cannot be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
@@ -42,6 +50,9 @@ pub enum TokenError {
         /// Its length.
         bytes: usize,
     },
+    /// No id could be made.
+    #[error(transparent)]
+    Randomness(#[from] source::NoRandomness),
     /// Signing failed.
     #[error(transparent)]
     Signing(#[from] jsonwebtoken::errors::Error),
@@ -73,8 +84,10 @@ impl Claims {
         if key.len() < MIN_KEY_BYTES {
             return Err(TokenError::ShortKey { bytes: key.len() });
         }
+
+        let claims = ClaimsWithId { claims: self, jti: source::request_key()? };
         let token =
-            jsonwebtoken::encode(&Header::new(Algorithm::HS256), self, &EncodingKey::from_secret(key))?;
+            jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &EncodingKey::from_secret(key))?;
         Ok(SecretString::from(token))
     }
 }

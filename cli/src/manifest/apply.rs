@@ -18,7 +18,7 @@ use crate::{Exit, Failure, Output, arg_parsers, output, schedules};
 
 const REGISTER: &str = "/api/v1/services/register";
 
-/// Make services, topics, subscriptions and schedules match a YAML file.
+/// Make services, topics, subscriptions, schedules and access rules match a YAML file.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "To start a file from what is registered: message-hub export > hub.yaml")]
 pub(crate) struct Args {
@@ -65,6 +65,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
 
     show(args.client.output(), &changes)?;
+    warn_of_unused_rules(&manifest, &registry);
+
     let deletions: Vec<_> = changes.iter().filter(|change| change.action == ChangeAction::Delete).collect();
     for change in
         deletions.iter().filter(|change| matches!(change.kind, ResourceKind::Service | ResourceKind::Topic))
@@ -142,6 +144,16 @@ fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
         return output.rows(&[], &[], &json!(changes));
     }
     changes.iter().try_for_each(|change| output::print(output::printable(&change.to_string()).as_bytes()))
+}
+
+/// A rule may come before its service, but one with a misspelt name protects nothing.
+fn warn_of_unused_rules(manifest: &Manifest, registry: &Registry) {
+    for name in manifest.access.keys() {
+        let is_declared = manifest.services.contains_key(name) || manifest.topics.contains(name);
+        if !is_declared && !registry.services.contains_key(name) && !registry.topics.contains_key(name) {
+            output::note(&format!("warning: access.{name}: no service or topic has this name yet"));
+        }
+    }
 }
 
 async fn require_unused(client: &Client, change: &PlannedChange) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! `export`: writes the registry as a manifest.
 
+use hub_core::access::AccessRule;
 use serde_json::json;
 
 use super::file::{Manifest, ServiceEntry};
@@ -8,7 +9,7 @@ use super::secrets;
 use crate::args::ClientArgs;
 use crate::{Failure, output};
 
-/// Print services, topics, subscriptions and schedules as a file for `apply`.
+/// Print services, topics, subscriptions, schedules and access rules as a file for `apply`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "The file has no signing secrets, and (hidden) in place of the values of headers.")]
 pub(crate) struct Args {
@@ -87,5 +88,9 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
     }
     let schedules = registry.schedules.iter().filter(|(_, schedule)| is_selected(&schedule.label));
     manifest.schedules = schedules.map(|(name, schedule)| (name.clone(), schedule.settings())).collect();
+
+    let rules = registry.access.iter().filter(|(_, rule)| is_selected(&rule.label));
+    manifest.access =
+        rules.map(|(name, rule)| (name.clone(), AccessRule { label: None, ..rule.clone() })).collect();
     Manifest { label, ..manifest }
 }

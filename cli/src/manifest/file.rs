@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hub_core::access::AccessRule;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::{TargetUrl, check_subscription, is_short_text};
 use hub_core::topic::Subscription;
@@ -23,6 +24,9 @@ pub(super) struct Manifest {
     /// The bodies that set them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
     pub(super) schedules: BTreeMap<ScheduleName, Fields>,
+    /// By the name of the service or the topic, which may belong to another file.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "entries")]
+    pub(super) access: BTreeMap<ServiceName, AccessRule>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -63,18 +67,24 @@ impl Manifest {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.services.is_empty() && self.topics.is_empty() && self.schedules.is_empty()
+        self.services.is_empty()
+            && self.topics.is_empty()
+            && self.schedules.is_empty()
+            && self.access.is_empty()
     }
 
     fn check(&self) -> Result<(), String> {
         if self.is_empty() {
-            return Err("it has no services, topics or schedules".to_owned());
+            return Err("it has no services, topics or schedules, and no access rules".to_owned());
         }
         if self.label.as_deref().is_some_and(|label| !is_short_text(label)) {
             return Err("label: must be 1 to 100 characters, none of them a control character".to_owned());
         }
         if let Some((name, _)) = self.schedules.iter().find(|(_, fields)| fields.contains_key("label")) {
             return Err(format!("schedules.{name}.label: remove it: a schedule has the file's label"));
+        }
+        if let Some((name, _)) = self.access.iter().find(|(_, rule)| rule.label.is_some()) {
+            return Err(format!("access.{name}.label: remove it: a rule has the file's label"));
         }
         for (name, service) in &self.services {
             if self.topics.contains(name) {

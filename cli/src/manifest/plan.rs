@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
+use hub_core::access::{AccessRule, AccessRules, Denial, check_rule};
 use hub_core::id::ServiceName;
 use message_hub_client::{Call, TopicInput};
 use serde::Serialize;
@@ -11,6 +13,7 @@ use serde_json::{Value, json};
 use super::file::{Manifest, SubscriptionFilters};
 use super::registry::{RegisteredSchedule, RegisteredService, Registry};
 use super::{Fields, secrets};
+use crate::access::rule_path;
 
 /// A service of the manifest that the hub has checked.
 pub(super) struct DesiredService {
@@ -40,6 +43,7 @@ pub(super) enum ResourceKind {
     Service,
     Subscription,
     Schedule,
+    Access,
 }
 
 #[derive(Serialize)]
@@ -68,7 +72,11 @@ pub(super) fn upserts(
     schedules: Vec<DesiredSchedule>,
     registry: &Registry,
 ) -> Result<Vec<PlannedChange>, String> {
-    let mut changes = Vec::new();
+    // Rules go first: no new target is ever without its rule, and they decide about subscriptions and schedules.
+    let mut changes = upsert_rules(manifest, registry)?;
+    let rules = registry.access.iter().chain(&manifest.access);
+    let rules = AccessRules(rules.map(|(name, rule)| (name.clone(), Arc::new(rule.clone()))).collect());
+
     for name in &manifest.topics {
         if registry.services.contains_key(name) {
             return Err(format!("topics: {name} is the name of a registered service"));
@@ -88,6 +96,10 @@ pub(super) fn upserts(
                     "services.{service}.subscriptions: no topic is named {topic}: add it to `topics`"
                 ));
             }
+            if let Some(denial) = rules.subscriber_denial(service, topic).filter(Denial::is_enforced) {
+                return Err(format!("services.{service}.subscriptions: by its access rule, {denial}"));
+            }
+
             let old =
                 registered.and_then(|topic| topic.subscriptions.iter().find(|one| one.service == *service));
             let new = subscription_body(filters, manifest.label.clone().or_else(|| old?.label.clone()));
@@ -105,6 +117,7 @@ pub(super) fn upserts(
     for DesiredSchedule { put, schedule } in schedules {
         let name = &schedule.name;
         check_target(&schedule, manifest, registry)
+            .and_then(|()| check_access(&schedule, &rules))
             .map_err(|error| format!("schedules.{name}.message: {error}"))?;
         let old = registry.schedules.get(name).map(comparable_schedule);
         changes.extend(upsert(
@@ -116,6 +129,43 @@ pub(super) fn upserts(
         ));
     }
     Ok(changes)
+}
+
+fn upsert_rules(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedChange>, String> {
+    let mut changes = Vec::new();
+    for (name, rule) in &manifest.access {
+        let is_service = manifest.services.contains_key(name) || registry.services.contains_key(name);
+        if let Some(error) = check_rule(rule, is_service).first() {
+            return Err(format!("access.{name}{}: {}", error.pointer.replace('/', "."), error.detail));
+        }
+
+        let old = registry.access.get(name);
+        let new = json!(AccessRule {
+            label: manifest.label.clone().or_else(|| old?.label.clone()),
+            ..rule.clone()
+        });
+        let call = Call::put(rule_path(name)).json(new.to_string());
+        changes.extend(upsert(
+            ResourceKind::Access,
+            name,
+            old.map(|old| json!(old)).as_ref(),
+            &new,
+            vec![call],
+        ));
+    }
+    Ok(changes)
+}
+
+/// The hub cannot check a rule that the same manifest sets.
+fn check_access(schedule: &RegisteredSchedule, rules: &AccessRules) -> Result<(), String> {
+    let settings = schedule.settings();
+    let denial = || {
+        let destination = target(&settings, "target_service").or_else(|| target(&settings, "topic"))?;
+        let message_type = settings.get("message")?.get("message_type")?.as_str()?;
+        rules.send_denial(&target(&settings, "sender_service")?, &destination, message_type)
+    };
+
+    denial().filter(Denial::is_enforced).map_or(Ok(()), |denial| Err(format!("by its access rule, {denial}")))
 }
 
 /// The hub cannot check a target that the same manifest creates.
@@ -210,6 +260,11 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
             name.to_string(),
             Call::delete(format!("/api/v1/topics/{name}")),
         ));
+    }
+    for (name, rule) in &registry.access {
+        if rule.label == manifest.label && !manifest.access.contains_key(name) {
+            changes.push(deletion(ResourceKind::Access, name.to_string(), Call::delete(rule_path(name))));
+        }
     }
     Ok(changes)
 }
@@ -315,6 +370,7 @@ impl fmt::Display for ResourceKind {
             Self::Service => "service",
             Self::Subscription => "subscription",
             Self::Schedule => "schedule",
+            Self::Access => "access rule",
         })
     }
 }

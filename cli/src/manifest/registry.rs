@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hub_core::access::AccessRule;
 use hub_core::delivery::RetryPolicy;
 use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::Fields;
 use super::file::SubscriptionFilters;
+use crate::access::read_rules;
 use crate::canonical_json::canonical;
 use crate::output;
 use crate::pages::read_all;
@@ -23,6 +25,7 @@ pub(super) struct Registry {
     pub(super) services: BTreeMap<ServiceName, RegisteredService>,
     pub(super) topics: BTreeMap<ServiceName, RegisteredTopic>,
     pub(super) schedules: BTreeMap<ScheduleName, RegisteredSchedule>,
+    pub(super) access: BTreeMap<ServiceName, AccessRule>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -106,7 +109,13 @@ impl Registry {
                 read => read?,
             };
         let schedules = schedules.into_iter().map(|schedule| (schedule.name.clone(), schedule)).collect();
-        Ok(Self { schedules, ..Self::new(services, topics) })
+
+        let access = match read_rules(client).await {
+            // Version 0.3 has no rules.
+            Err(Error::Refused(problem)) if problem.code == code::NO_ROUTE.to_string() => BTreeMap::new(),
+            read => read?,
+        };
+        Ok(Self { schedules, access, ..Self::new(services, topics) })
     }
 
     pub(super) fn new(services: Vec<RegisteredService>, topics: Vec<RegisteredTopic>) -> Self {
@@ -114,7 +123,7 @@ impl Registry {
         Self {
             services: services.map(|service| (service.name.clone(), service)).collect(),
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
-            schedules: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

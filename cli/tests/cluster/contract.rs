@@ -429,6 +429,23 @@ async fn removal(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn access_and_revocations(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
+    let call = async |status, method, path: &str| api.expect_status(status, method, url, path, None).await;
+
+    for kind in ["services", "topics"] {
+        let path = format!("/api/v1/{kind}/{name}-guarded/access");
+        api.expect_status(201, Method::PUT, url, &path, Some(json!({"senders": [{"service": "shop"}]})))
+            .await?;
+        call(200, Method::GET, &path).await?;
+        call(200, Method::GET, "/api/v1/access").await?;
+        call(204, Method::DELETE, &path).await?;
+    }
+
+    api.expect_status(201, Method::POST, url, "/api/v1/revocations", Some(json!({"token_id": name}))).await?;
+    call(200, Method::GET, "/api/v1/revocations").await?;
+    call(204, Method::DELETE, &format!("/api/v1/revocations?token_id={name}")).await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
@@ -454,6 +471,7 @@ async fn every_operation_answers_as_documented_on_every_node() -> anyhow::Result
 async fn every_call(api: &Contract, node: &TestNode, name: &str, receiver: &Receiver) -> anyhow::Result<()> {
     services(api, &node.url, name, receiver).await?;
     topics_and_consumers(api, &node.url, name).await?;
+    access_and_revocations(api, &node.url, name).await?;
     sagas_and_schedules(api, &node.url, name).await?;
     breakers(api, &node.url, name).await?;
     messages(api, &node.url, name).await?;

@@ -1,5 +1,6 @@
 //! Clusters of real nodes in one process, on loopback ports.
 
+mod access;
 mod backup;
 mod breaker_windows;
 mod breakers;

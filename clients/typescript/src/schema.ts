@@ -29,6 +29,58 @@ export interface components {
       status: components["schemas"]["MessageStatus"] | string;
     };
     /**
+     * @description What a rule does with a call that it does not allow: `enforce` refuses it, and `report` only counts it.
+     * @enum {string}
+     */
+    AccessMode: "enforce" | "report";
+    /**
+     * @description Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for any characters.
+     * @example {
+     *       "mode": "report",
+     *       "senders": [
+     *         {
+     *           "message_types": [
+     *             "payment.*"
+     *           ],
+     *           "service": "shop"
+     *         }
+     *       ]
+     *     }
+     */
+    AccessRule: {
+      /**
+       * @description Names the manifest that manages it. If left out, an existing rule keeps its label.
+       * @default null
+       */
+      label?: string | null;
+      /** @description What happens to the others; default `enforce`. */
+      mode?: components["schemas"]["AccessMode"] | string;
+      /**
+       * @description A message must match one of these. If left out, everyone may send.
+       * @default null
+       */
+      senders?: components["schemas"]["AllowedSender"][];
+      /**
+       * @description Patterns of the services that may subscribe to the topic. If left out, all may.
+       * @default null
+       */
+      subscribers?: string[];
+    };
+    /** @description A rule in a list. */
+    AccessRuleItem: {
+      /** @description The service or the topic. */
+      name: string;
+      /** @description Its rule. */
+      rule: components["schemas"]["AccessRule"];
+    };
+    /** @description A page of access rules, sorted by name. */
+    AccessRulePage: {
+      /** @description The rules. */
+      items: components["schemas"]["AccessRuleItem"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /**
      * @description Several messages whose work is done.
      * @example {
      *       "attempts": [
@@ -71,6 +123,13 @@ export interface components {
       reply?: unknown;
       /** @description The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say why. */
       reply_dropped?: boolean;
+    };
+    /** @description Senders, and what they may send. */
+    AllowedSender: {
+      /** @description Patterns of message types; all if left out. `hub.transaction` allows enlisting the target in a transaction. */
+      message_types?: string[];
+      /** @description A pattern of service names. */
+      service: string;
     };
     /**
      * @description Messages that join a transaction.
@@ -1144,6 +1203,27 @@ export interface components {
        */
       timeout_ms: number;
     };
+    /** @description Something that a rule does not allow. */
+    Denial: {
+      /** @description What the sender sends; absent for a subscriber. */
+      message_type?: string | null;
+      /** @description The mode of the rule at that time. */
+      mode: components["schemas"]["AccessMode"] | string;
+      /** @description The sender or the subscriber. */
+      service: string;
+      /** @description The service or the topic that has the rule. */
+      target: string;
+    };
+    /** @description How often a rule has not allowed something. */
+    DenialCount: {
+      /**
+       * Format: int64
+       * @description Calls, messages, runs of schedules, and copies of publications.
+       */
+      count: number;
+      /** @description What it was. */
+      denial: components["schemas"]["Denial"];
+    };
     /**
      * @description Which node to drain.
      * @example {
@@ -1278,8 +1358,8 @@ export interface components {
       explanation: string;
       /**
        * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
-       *     `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, or what messages wait for:
-       *     `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       *     `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
+       *     `access_denied`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1312,6 +1392,8 @@ export interface components {
     };
     /** @description The messages from one sender to one target. */
     FlowStats: {
+      /** @description Set if an access rule has not allowed some of it: `enforce` if it has refused any. */
+      denied?: components["schemas"]["AccessMode"] | string | null;
       /**
        * @description True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
        *     a backlog but no registration.
@@ -1740,6 +1822,11 @@ export interface components {
       cutoff: string;
       /** @description Messages that meet the filter, but that the job leaves alone. They are not part of `matched`. */
       excluded: components["schemas"]["JobExclusion"][];
+      /**
+       * Format: date-time
+       * @description Set if the filter of a resend reaches further back than the history. Messages that ended before this time are deleted.
+       */
+      history_since?: string | null;
       /**
        * Format: int64
        * @description How many messages match, counted up to 10,000.
@@ -2832,6 +2919,41 @@ export interface components {
       /** @description Additional status codes that are retried. */
       retry_on: number[];
     };
+    /**
+     * @description What to revoke: exactly one of the two.
+     * @example {
+     *       "subject": "leaked-service"
+     *     }
+     */
+    RevocationInput: {
+      /** @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. */
+      subject?: string | null;
+      /** @description The `jti` of one token. */
+      token_id?: string | null;
+    };
+    /** @description A page of revocations, those of subjects first. */
+    RevocationPage: {
+      /** @description The revocations. */
+      items: components["schemas"]["RevocationView"][];
+      /** @description Where the next page starts; null at the end. */
+      next_cursor: string | null;
+    };
+    /** @description A revocation. */
+    RevocationView: {
+      /** @description By whom. */
+      by: string;
+      /** @description Why. */
+      reason?: string | null;
+      /**
+       * Format: date-time
+       * @description When.
+       */
+      revoked_at: string;
+      /** @description The subject whose earlier tokens are revoked. */
+      subject?: string | null;
+      /** @description The `jti` of the revoked token. */
+      token_id?: string | null;
+    };
     /** @description An instance that may be called. */
     Route: {
       /** @description The result of the checks. */
@@ -3081,6 +3203,10 @@ export interface components {
       | "skipped";
     /** @description A step of a saga. */
     SagaStepView: {
+      /** @description The message type of its action. */
+      action_type?: string;
+      /** @description That of its compensation, if it has one. */
+      compensation_type?: string | null;
       /** @description The messages that the saga has sent for it, oldest first. */
       messages: components["schemas"]["SagaMessageView"][];
       /** @description Its name. */
@@ -3266,6 +3392,8 @@ export interface components {
       contents_hidden?: boolean;
       /** @description Its cron expression. */
       cron?: string | null;
+      /** @description True if an operator has disabled it. Its sender can then neither enable nor run it. */
+      disabled_by_operator?: boolean;
       /** @description Whether it fires by itself. */
       enabled: boolean;
       /**
@@ -3482,6 +3610,8 @@ export interface components {
       service?: string | null;
       /** @description The token's subject. */
       subject: string;
+      /** @description The token's `jti`, by which it can be revoked. */
+      token_id?: string | null;
     };
     /**
      * @description How bad a finding is. Later is worse.
@@ -3492,7 +3622,7 @@ export interface components {
      * @description Why a run was left out.
      * @enum {string}
      */
-    SkipReason: "overlap" | "missed";
+    SkipReason: "overlap" | "missed" | "denied";
     /** @description A participant that did not follow the decision. */
     SplitView: {
       /** @description Its branch. */
@@ -3569,6 +3699,8 @@ export interface components {
     StatsView: {
       /** @description The period, and the nodes that have counted. */
       coverage: components["schemas"]["StatsCoverage"];
+      /** @description What access rules have not allowed, the most frequent first. */
+      denials?: components["schemas"]["DenialCount"][];
       /** @description Who sends to whom, with all subscriptions: first those that fail, then the busiest; at most 100. */
       flows: components["schemas"]["FlowStats"][];
       /** @description How many flows there are. */

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BreakerCommand, DatabaseCommand, Formats, JobCommand, SagaCommand, ScheduleCommand, TopicCommand,
-    TransactionCommand,
+    AccessCommand, BreakerCommand, DatabaseCommand, Formats, JobCommand, SagaCommand, ScheduleCommand,
+    TopicCommand, TransactionCommand,
 };
 use crate::breaker;
 use crate::delivery::RetryPolicy;
@@ -353,4 +353,6 @@ pub enum Command {
     FinishUpgrade(Formats),
     /// A command about an external database.
     Database(DatabaseCommand),
+    /// A command about access rules or revocations.
+    Access(AccessCommand),
 }

@@ -6,8 +6,8 @@ use uuid::Uuid;
 use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
-    Command, Formats, Refusal, Reply, State, breakers, database, decisions, formats, jobs, members, pauses,
-    sagas, schedules, services, topics, transactions,
+    Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, formats, jobs, members,
+    pauses, sagas, schedules, services, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -120,6 +120,7 @@ impl Machine {
             Command::Saga(command) => sagas::apply(state, command),
             Command::Schedule(command) => schedules::apply(state, command),
             Command::Database(command) => database::apply(state, cx, command),
+            Command::Access(command) => access::apply(state, command),
             Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
             Command::Resume => {
                 if state.restore_hold.take().is_some() {

@@ -1,6 +1,7 @@
 //! The replicated control state machine: members, the service registry, subscriptions, breakers, transactions, sagas,
 //! schedules, bulk jobs, and the table of repeated requests.
 
+mod access;
 mod archive;
 mod breaker_command;
 mod breakers;
@@ -34,6 +35,7 @@ mod transaction_command;
 mod transactions;
 mod wire;
 
+pub use access::AccessCommand;
 pub use archive::ArchiveRow;
 pub use breaker_command::{BreakerChange, BreakerCommand};
 pub use command::{Command, ExpiredInstance, Gone, HealthChange, Registration, ServiceChange};

@@ -32,7 +32,9 @@ impl State {
         };
         let subscriptions = self.subscriptions.get(&message.target).into_iter().flatten();
         subscriptions
-            .filter(|(name, _)| is_strict_taker(*name))
+            .filter(|(name, _)| {
+                is_strict_taker(*name) && !self.access.withholds_copies(name, &message.target)
+            })
             .filter(|(_, subscription)| {
                 subscription
                     .matches(&message.message_type, &MetadataValues::parse(message.metadata.as_deref()))

@@ -8,7 +8,10 @@ use std::time::Duration;
 use imbl::{OrdMap, Vector};
 use uuid::Uuid;
 
-use super::{Command, JobCommand, Refusal, Reply, SagaCommand, ScheduleCommand, ServiceChange, State};
+use super::{
+    AccessCommand, Command, JobCommand, Refusal, Reply, SagaCommand, ScheduleCommand, ServiceChange, State,
+};
+use crate::access::Revocation;
 use crate::codec::Command as _;
 use crate::hash::StableHash;
 use crate::id::{MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
@@ -213,6 +216,10 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
                 *date = Timestamp::EPOCH;
             }
             Command::Schedule(blank).encode()
+        }
+        Command::Access(AccessCommand::Revoke { revocation }) => {
+            let revocation = Revocation { issued_until: 0, at: Timestamp::EPOCH, ..revocation.clone() };
+            Command::Access(AccessCommand::Revoke { revocation }).encode()
         }
         other => other.encode(),
     };

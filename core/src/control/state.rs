@@ -9,6 +9,7 @@ use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::{DatabaseState, Formats, Member, RestoreHold, ServiceRecoveries};
+use crate::access::{AccessRules, Revocations};
 use crate::breaker::{Config, Record};
 use crate::id::{InstanceId, MessageId, NodeId, SagaId, ScheduleName, ServiceName};
 use crate::job::Jobs;
@@ -44,6 +45,12 @@ pub struct State {
     /// The same for the names that a service has taken since.
     #[serde(default)]
     pub replaced_topics: OrdMap<ServiceName, Timestamp>,
+    /// Who may send to whom, and who may subscribe.
+    #[serde(default)]
+    pub access: AccessRules,
+    /// The tokens that are no longer accepted.
+    #[serde(default)]
+    pub revocations: Revocations,
     /// Breakers that have ever changed; the others are closed.
     pub breakers: OrdMap<ServiceName, Arc<Record>>,
     /// The settings of breakers without their own.

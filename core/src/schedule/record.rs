@@ -67,6 +67,8 @@ pub enum SkipReason {
     Overlap,
     /// It was too late: see [`Schedule::due`].
     Missed,
+    /// An access rule does not allow its message.
+    Denied,
 }
 
 impl SkipReason {
@@ -76,6 +78,7 @@ impl SkipReason {
         match self {
             Self::Overlap => "overlap",
             Self::Missed => "missed",
+            Self::Denied => "denied",
         }
     }
 }

@@ -5,12 +5,16 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use super::{Counts, Flow, Query, Range, Report};
+use crate::access::Denial;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
 /// Most flows and most backlogs in one step. Busy flows come early in a step, so it is the rare ones that are left out.
 const MAX_PER_STEP: usize = 1_500;
-/// Most flows in a report.
+/// Most different denials of one service in one step. It chooses their types, and must not hide those of others.
+const MAX_DENIALS_PER_SERVICE: usize = 50;
+
+/// Most flows in a report, and most denials.
 const MAX_REPORTED: usize = 5_000;
 
 #[derive(Clone, Debug, Default)]
@@ -18,6 +22,7 @@ struct Bucket {
     step: u64,
     total: Counts,
     flows: HashMap<Flow, Counts>,
+    denials: HashMap<Denial, u64>,
     total_backlog: Option<u64>,
     backlogs: HashMap<ServiceName, u64>,
     is_truncated: bool,
@@ -59,6 +64,22 @@ impl History {
                 bucket.flows.insert(flow.clone(), *counts);
             } else {
                 bucket.is_truncated = true;
+            }
+        }
+    }
+
+    pub(super) fn count_denial(&mut self, denial: &Denial, now: Timestamp) {
+        for Bucket { denials, is_truncated, .. } in self.current(now) {
+            if let Some(count) = denials.get_mut(denial) {
+                *count += 1;
+                continue;
+            }
+
+            let own = denials.keys().filter(|other| other.service == denial.service);
+            if denials.len() < MAX_PER_STEP && own.count() < MAX_DENIALS_PER_SERVICE {
+                denials.insert(denial.clone(), 1);
+            } else {
+                *is_truncated = true;
             }
         }
     }
@@ -112,6 +133,15 @@ impl Bucket {
             }
             None => (step.counts, step.backlog) = (self.total, self.total_backlog),
         }
+
+        for (denial, count) in &self.denials {
+            if report.denials.len() < MAX_REPORTED || report.denials.contains_key(denial) {
+                *report.denials.entry(denial.clone()).or_default() += count;
+            } else {
+                report.is_truncated = true;
+            }
+        }
+
         for (flow, counts) in &self.flows {
             if query.target.as_ref() == Some(&flow.target) {
                 step.counts += counts;

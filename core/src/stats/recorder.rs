@@ -1,16 +1,19 @@
 //! Takes the counts of all parts of a node.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::history::History;
 use super::{Counts, Flow, Query, Report};
+use crate::access::Denial;
 use crate::delivery::AttemptOutcome;
 use crate::id::ServiceName;
 use crate::message::NewMessage;
 use crate::port::{AcceptMode, AcceptRefusal, Accepted, Backlog, Clock, MessageStore, StoreError};
+
+type DenialListener = Box<dyn Fn(&Denial) + Send + Sync>;
 
 /// The statistics of this node. Clones share them.
 #[derive(Clone)]
@@ -18,13 +21,14 @@ pub struct Recorder {
     clock: Arc<dyn Clock>,
     started: Instant,
     history: Arc<Mutex<History>>,
+    denial_listener: Arc<OnceLock<DenialListener>>,
 }
 
 impl Recorder {
     /// Begins to count.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { started: clock.instant(), clock, history: Arc::default() }
+        Self { started: clock.instant(), clock, history: Arc::default(), denial_listener: Arc::default() }
     }
 
     /// Calls [`MessageStore::accept`], and counts the messages that are new.
@@ -58,6 +62,19 @@ impl Recorder {
         let counts = Counts::one_attempt(outcome == AttemptOutcome::Delivered, took);
         let now = self.clock.now();
         self.history.lock().count(flow, &counts, now);
+    }
+
+    /// Counts something that an access rule does not allow.
+    pub fn count_denial(&self, denial: &Denial) {
+        self.history.lock().count_denial(denial, self.clock.now());
+        if let Some(listener) = self.denial_listener.get() {
+            listener(denial);
+        }
+    }
+
+    /// Sets a listener for all denials. Only the first call counts.
+    pub fn on_denial(&self, listener: impl Fn(&Denial) + Send + Sync + 'static) {
+        self.denial_listener.get_or_init(|| Box::new(listener));
     }
 
     /// Takes a sample of all backlogs.

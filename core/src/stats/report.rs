@@ -1,12 +1,14 @@
 //! What a node reports about a period, and how reports are added up.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::ops::AddAssign;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Counts, Flow};
+use crate::access::Denial;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
@@ -133,17 +135,28 @@ pub struct Report {
     /// All flows, whatever the target of the query.
     #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
     pub flows: HashMap<Flow, FlowCounts>,
+    /// What access rules have not allowed. Nodes of version 0.3 leave it out.
+    #[serde(default, serialize_with = "to_pairs", deserialize_with = "from_pairs")]
+    pub denials: HashMap<Denial, u64>,
     /// Whether there were more flows than a node keeps. The steps of all targets still count them.
     pub is_truncated: bool,
 }
 
 /// The keys of a JSON object can only be strings.
-fn to_pairs<S: Serializer>(flows: &HashMap<Flow, FlowCounts>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(flows)
+fn to_pairs<S: Serializer>(
+    map: &HashMap<impl Serialize, impl Serialize>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(map)
 }
 
-fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HashMap<Flow, FlowCounts>, D::Error> {
-    Vec::<(Flow, FlowCounts)>::deserialize(deserializer).map(HashMap::from_iter)
+fn from_pairs<'de, D, K, V>(deserializer: D) -> Result<HashMap<K, V>, D::Error>
+where
+    D: Deserializer<'de>,
+    K: Deserialize<'de> + Eq + Hash,
+    V: Deserialize<'de>,
+{
+    Vec::<(K, V)>::deserialize(deserializer).map(HashMap::from_iter)
 }
 
 impl Report {
@@ -162,6 +175,9 @@ impl Report {
         }
         for (flow, counts) in other.flows {
             *self.flows.entry(flow).or_default() += &counts;
+        }
+        for (denial, count) in other.denials {
+            *self.denials.entry(denial).or_default() += count;
         }
         self.is_truncated |= other.is_truncated;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::MetadataValues;
+use crate::access::Denial;
 use crate::control::State;
 use crate::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use crate::id::{MessageId, NodeId, ServiceName};
@@ -25,21 +26,29 @@ struct FanOutResponse {
 pub struct Publication<'a> {
     message: &'a Message,
     subscribers: Vec<&'a Service>,
+    denials: Vec<Denial>,
     correlation_id: Option<Arc<str>>,
     extras: Arc<Extras>,
 }
 
 impl<'a> Publication<'a> {
-    /// Finds the subscribers whose filters and message types fit.
+    /// Finds the subscribers whose filters and message types fit, and that the topic's rule does not refuse.
     #[must_use]
     pub fn new(message: &'a Message, state: &'a State) -> Self {
         let metadata = MetadataValues::parse(message.metadata.as_deref());
         let subscriptions = state.subscriptions.get(&message.target).into_iter().flatten();
-        let subscribers = subscriptions
+        let mut subscribers: Vec<_> = subscriptions
             .filter(|(_, subscription)| subscription.matches(&message.message_type, &metadata))
             .filter_map(|(name, _)| state.services.get(name).map(AsRef::as_ref))
             .filter(|service: &&Service| service.accepts(&message.message_type))
             .collect();
+
+        let denials = subscribers
+            .iter()
+            .filter_map(|service| state.access.subscriber_denial(&service.name, &message.target))
+            .collect();
+        subscribers.retain(|service| !state.access.withholds_copies(&service.name, &message.target));
+
         let extras = Extras {
             keep_reply: false,
             topic: Some(message.target.clone()),
@@ -52,9 +61,16 @@ impl<'a> Publication<'a> {
         Self {
             message,
             subscribers,
+            denials,
             correlation_id: metadata.get("correlation_id").map(Arc::from),
             extras: Arc::new(extras),
         }
+    }
+
+    /// The subscribers that want it, but that the topic's rule does not allow.
+    #[must_use]
+    pub fn denials(&self) -> &[Denial] {
+        &self.denials
     }
 
     /// How many copies it has.

@@ -5,4 +5,5 @@ mod copies;
 mod subscription;
 
 pub use copies::{Publication, copies_of, copy_id, misdirection};
+pub(crate) use subscription::matches_pattern;
 pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};

@@ -59,7 +59,8 @@ impl MetadataValues {
     }
 }
 
-fn matches_pattern(pattern: &str, text: &str) -> bool {
+/// Whether the text fits a pattern in which `*` stands for any characters.
+pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else { return false };
     let Some(last) = parts.next_back() else { return rest.is_empty() };

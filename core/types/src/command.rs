@@ -56,6 +56,8 @@ commands! {
     services_resume(name) = "services resume {}";
     services_rotate_secret(name) = "services secret rotate {}";
 
+    access_list() = "access list";
+    access_denials() = "access denials";
     topics_list() = "topics list";
     topics_get(name) = "topics get {}";
     topics_delete(name) = "topics delete {}";

@@ -2,6 +2,7 @@
 //!
 //! The Rust client compiles this crate, so it holds no state machine and depends on little.
 
+pub mod access;
 pub mod backoff;
 pub mod command;
 pub mod consumer;

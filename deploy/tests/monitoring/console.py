@@ -25,6 +25,7 @@ PAGES = (
     "/dead-letters",
     "/services",
     "/topics",
+    "/access",
     "/schedules",
     "/breakers",
     "/transactions",

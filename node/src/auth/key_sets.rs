@@ -49,10 +49,14 @@ fn file_stamp(path: &Path) -> Option<(i64, i64, u64)> {
 pub(crate) fn local(config: &Config) -> Result<KeySet, CodedError> {
     let auth = &config.auth;
     let mut keys = KeySet::default();
-    for secret in auth.secret_key.iter().chain(&auth.other_secret_key).flat_map(Secret::keys) {
-        let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").with_source(error);
+    let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").with_source(error);
+    for secret in auth.secret_key.iter().flat_map(Secret::keys) {
         keys = keys.with_secret(secret.as_bytes()).map_err(wrong)?;
     }
+    for secret in auth.other_secret_key.iter().flat_map(Secret::keys) {
+        keys = keys.with_other_secret(secret.as_bytes()).map_err(wrong)?;
+    }
+
     if let Some(path) = &auth.jwks_file {
         let wrong =
             || CodedError::new(code::CONFIG, format!("the key set {} cannot be used", path.display()));

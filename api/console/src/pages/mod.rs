@@ -1,5 +1,6 @@
 //! The pages: which calls of the API each one shows.
 
+pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod breakers;
 pub(crate) mod cluster;

@@ -75,6 +75,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     } else {
         Json::Null
     };
+    let rule = request.get_optional(&format!("{api_path}/access")).await?;
     let lags = if topic.is_null() { Value::UNDEFINED } else { super::topics::lags(&request).await? };
     let command = match (topic.is_null(), service.is_null()) {
         (false, _) => command::topics_get(&name),
@@ -99,6 +100,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             stats,
             keys => Value::from_serialize(keys),
             lags,
+            rule => Value::from_serialize(rule),
             advice => failed.as_ref().and_then(advise),
             failed => failed.map(|message| message.id.to_string()),
             name,

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::access::{Denial, enforce};
 use hub_core::control;
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
-use hub_core::message::{Draft, IdempotencyKey, MessageContext, NewMessage};
+use hub_core::message::{Draft, IdempotencyKey, Message, MessageContext, NewMessage};
 use hub_core::port::{AcceptRefusal, KeyUse, ReadError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
@@ -108,6 +109,8 @@ pub(crate) struct LookupCache {
     transactions: BTreeMap<TransactionId, Result<(), Problem>>,
     /// Whether the backlog of each strict subscriber is full.
     subscribers: BTreeMap<ServiceName, Option<AcceptRefusal>>,
+    /// The message that the request sends again.
+    original: Option<Message>,
 }
 
 impl LookupCache {
@@ -117,6 +120,26 @@ impl LookupCache {
             refreshed: None,
             transactions: BTreeMap::new(),
             subscribers: BTreeMap::new(),
+            original: None,
+        }
+    }
+
+    /// For a request that may send a message again.
+    pub(crate) fn with_original(hub: &Hub, original: Option<Message>) -> Self {
+        Self { original, ..Self::new(hub) }
+    }
+
+    /// Leaves the access rules to the caller.
+    pub(super) fn forget_access_rules(&mut self) {
+        self.state.access.0.clear();
+    }
+
+    /// With another type, a message that is sent again is no longer what a subscriber has asked for.
+    fn denial(&self, message: &NewMessage) -> Option<Denial> {
+        let flow = (&message.sender, &message.target, &message.message_type);
+        match self.original.as_ref().filter(|old| (&old.sender, &old.target, &old.message_type) == flow) {
+            Some(original) => self.state.resend_denial(original),
+            None => self.state.access.send_denial(&message.sender, &message.target, &message.message_type),
         }
     }
 
@@ -198,30 +221,11 @@ impl<'a> Admission<'a> {
             message.inherit_correlation_id(id, &options.limits);
         }
 
-        // Check what may have changed since an earlier request: the time and the registry. Only a message with a key can be a
-        // repeat.
+        // Check what may have changed since an earlier request: the time, the registry and the access rules. Only a message with
+        // a key can be a repeat.
         let rejection = match expired {
             Some(expired) => Some(Problem::fields(vec![expired])),
-            None => match self.find_target(&message.target, cache).await? {
-                Some(target) if is_publication && !target.is_topic() => Some(not_a_topic(&target.name)),
-                Some(target) if target.is_topic() && message.extras.is_some() => {
-                    Some(topic_has_no_reply(&target.name))
-                }
-                Some(target) => {
-                    if let Some(max_age) = target.max_age() {
-                        message.too_old_at = message.due_at().plus(max_age);
-                    }
-                    cache.state.apply_ordering(&mut message);
-                    if target.accepts(&message.message_type) {
-                        self.full_subscriber(&message, cache).await?
-                    } else {
-                        Some(type_rejected(&target, &message.message_type))
-                    }
-                }
-                None if self.allow_unregistered => None,
-                None if is_publication => Some(unknown_topic(&message.target)),
-                None => Some(unknown_target(&message.target)),
-            },
+            None => self.check_target(&mut message, is_publication, cache).await?,
         };
         if key.is_none()
             && let Some(rejection) = rejection
@@ -249,6 +253,54 @@ impl<'a> Admission<'a> {
             Some(key) => Ok(AdmissionResult::PossibleRepeat(PossibleRepeat { message, key, rejection })),
             None => Err(rejection),
         }
+    }
+
+    /// Applies the target's settings to the message. Returns why the target does not take it, if it does not.
+    async fn check_target(
+        &self,
+        message: &mut NewMessage,
+        is_publication: bool,
+        cache: &mut LookupCache,
+    ) -> Result<Option<Problem>, Problem> {
+        let target = self.find_target(&message.target, cache).await?;
+        if let Err(denial) = self.check_access(message, cache).await {
+            return Ok(Some(denial.into()));
+        }
+
+        Ok(match target {
+            Some(target) if is_publication && !target.is_topic() => Some(not_a_topic(&target.name)),
+            Some(target) if target.is_topic() && message.extras.is_some() => {
+                Some(topic_has_no_reply(&target.name))
+            }
+            Some(target) => {
+                if let Some(max_age) = target.max_age() {
+                    message.too_old_at = message.due_at().plus(max_age);
+                }
+                cache.state.apply_ordering(message);
+
+                if target.accepts(&message.message_type) {
+                    self.full_subscriber(message, cache).await?
+                } else {
+                    Some(type_rejected(&target, &message.message_type))
+                }
+            }
+            None if self.allow_unregistered => None,
+            None if is_publication => Some(unknown_topic(&message.target)),
+            None => Some(unknown_target(&message.target)),
+        })
+    }
+
+    /// Asks the cluster before it refuses, because the rule may just have changed. Without a quorum, this node's rule decides.
+    async fn check_access(&self, message: &NewMessage, cache: &mut LookupCache) -> Result<(), Denial> {
+        let mut denial = cache.denial(message);
+        if denial.as_ref().is_some_and(Denial::is_enforced)
+            && self.hub.control.leadership().leader.is_some()
+            && self.refresh(cache).await.is_ok()
+        {
+            denial = cache.denial(message);
+        }
+
+        enforce(denial, &self.hub.stats)
     }
 
     /// Asks the store whether the message is a repeat. Returns the message if so, and its rejection if not.

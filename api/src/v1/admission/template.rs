@@ -12,7 +12,8 @@ use crate::problem::Problem;
 
 impl Admission<'_> {
     /// Checks the message as a send does. It may have only the `allowed` fields, and `complete` adds those that the request gives
-    /// elsewhere. The inner error lists the fields of the message that are wrong.
+    /// elsewhere. The inner error lists the fields of the message that are wrong. With `allow_unregistered`, the
+    /// caller checks the access rules.
     pub(crate) async fn admit_template(
         &self,
         message: &RawValue,
@@ -31,6 +32,10 @@ impl Admission<'_> {
         if let Some(target) = draft.input.target_service.as_deref().filter(|_| self.allow_unregistered) {
             cache.forget_service(target);
         }
+        if self.allow_unregistered {
+            cache.forget_access_rules();
+        }
+
         let mut errors = match self.admit_draft(draft, text, MessageContext::default(), &mut cache).await {
             Ok(AdmissionResult::New(message)) => return Ok(Ok(message.into())),
             Ok(AdmissionResult::Rejected(problem)) | Err(problem) => problem.into_fields("")?,

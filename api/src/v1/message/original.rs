@@ -3,7 +3,7 @@
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
-use hub_core::message::{Message, NewMessage};
+use hub_core::message::{Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
 
 use super::read::{audited_unless_sender, no_message};
@@ -35,16 +35,24 @@ impl OriginalMessage {
         resent.or(replaced)
     }
 
+    /// The original, if it exists for the caller.
+    pub(super) async fn read(self, admission: &Admission<'_>) -> Result<Option<Record>, Problem> {
+        let Admission { hub, caller, deadline, .. } = *admission;
+        let (Self::Resent(id) | Self::Replaced(id)) = self;
+
+        let found = hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline)).await;
+        Ok(found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message)))
+    }
+
     /// Completes the new message. The store checks the status of the original, because it must recognise a repeat first.
     pub(super) async fn apply(
         self,
         admission: &Admission<'_>,
+        found: Option<Record>,
         message: &mut NewMessage,
     ) -> Result<(), Problem> {
-        let Admission { hub, caller, deadline, .. } = *admission;
+        let hub = admission.hub;
         let (Self::Resent(id) | Self::Replaced(id)) = self;
-        let found = hub.store_call(deadline, hub.store.get(id, Consistency::Linearizable, deadline)).await;
-        let found = found.map_err(read_problem)?.filter(|record| caller.can_see(&record.message));
         let Some(record) = found else {
             // The key of an earlier request can outlive the original.
             let is_repeat =

@@ -123,15 +123,8 @@ pub(super) async fn send(
         now: hub.clock.now(),
         deadline,
     };
-    let admitted = match admission.admit(text, context, &mut LookupCache::new(&hub)).await {
-        AdmissionResult::New(message) => Ok(message),
-        AdmissionResult::Rejected(problem) => Err(problem),
-        AdmissionResult::PossibleRepeat(candidate) => admission.require_repeat(candidate).await,
-    };
-    let mut message = admitted.inspect_err(|_| hub.metrics.refused.inc())?;
-    if let Some(original) = original {
-        original.apply(&admission, &mut message).await.inspect_err(|_| hub.metrics.refused.inc())?;
-    }
+    let message =
+        admit(&admission, text, context, original).await.inspect_err(|_| hub.metrics.refused.inc())?;
 
     // Apply the limits: first the load of this node, then the rates of the caller and the target.
     hub.shed(ShedClass::of(message.priority))?;
@@ -168,6 +161,31 @@ pub(super) async fn send(
         (accepted, _) => accepted.map(|accepted| accepted_response(&accepted)),
     };
     rate_limits.add_headers(response)
+}
+
+async fn admit(
+    admission: &Admission<'_>,
+    text: &str,
+    context: MessageContext,
+    original: Option<OriginalMessage>,
+) -> Result<NewMessage, Problem> {
+    let record = match original {
+        Some(original) => original.read(admission).await?,
+        None => None,
+    };
+    let mut cache =
+        LookupCache::with_original(admission.hub, record.as_ref().map(|record| record.message.clone()));
+
+    let mut message = match admission.admit(text, context, &mut cache).await {
+        AdmissionResult::New(message) => message,
+        AdmissionResult::Rejected(problem) => return Err(problem),
+        AdmissionResult::PossibleRepeat(candidate) => admission.require_repeat(candidate).await?,
+    };
+
+    if let Some(original) = original {
+        original.apply(admission, record, &mut message).await?;
+    }
+    Ok(message)
 }
 
 /// Stores the message, and adds it to its transaction if it names one.

@@ -41,7 +41,7 @@ pub enum Severity {
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
     /// `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `access_denied`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.

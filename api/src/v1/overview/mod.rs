@@ -1,5 +1,6 @@
 //! The state of the whole hub at a glance: what is wrong, how much waits, and how much passed in the last hour.
 
+mod access;
 mod findings;
 mod shared_limits;
 
@@ -119,6 +120,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     find_gone_culprits(&hub, &mut findings).await;
     findings.extend(retry_findings(&hub, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
+    findings.extend(access::findings(&control.state));
     findings.extend(shared_limits::findings(&hub, &control.state));
     let limits = hub.options.get().backlog;
     for (name, backlog) in &backlogs {

@@ -64,6 +64,12 @@ struct SagaStepView<'a> {
     name: &'a str,
     /// The participant.
     target_service: &'a str,
+    /// The message type of its action.
+    #[schema(required = false)]
+    action_type: &'a str,
+    /// That of its compensation, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compensation_type: Option<&'a str>,
     /// Whether it is the pivot.
     pivot: bool,
     /// Its state.
@@ -241,6 +247,8 @@ fn step_view<'a>(
     Ok(SagaStepView {
         name: step.name.as_str(),
         target_service: step.action.target.as_str(),
+        action_type: &step.action.message_type,
+        compensation_type: step.compensation.as_ref().map(|message| &*message.message_type),
         pivot: step.is_pivot,
         status: step_status(saga, index),
         reply: messages

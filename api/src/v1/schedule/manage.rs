@@ -20,6 +20,7 @@ use crate::extract::{Caller, Params, Trace, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
+use crate::v1::access::require_access;
 use crate::v1::admission::{Admission, check_rate_limits};
 use crate::v1::control::{ChangeRequest, ChangeResult, change_response, unexpected_reply};
 use crate::v1::label;
@@ -78,6 +79,10 @@ pub(super) async fn put(
     // An operator who changes a schedule does not take it from its service.
     let definition = input.admit(&admission, old.map(|old| &old.definition.message.sender)).await?;
 
+    // The dry run of a manifest comes before the manifest's own rules.
+    if allow_unregistered && !is_dry_run {
+        require_access(&hub, |rules| rules.template_denial(&definition.message)).await?;
+    }
     label::authorize(&hub, caller, definition.label.as_deref(), Scope::MessagesAdmin).await?;
 
     let changed = if is_dry_run {
@@ -190,6 +195,7 @@ pub(super) async fn run(
     let name = admit_call(&hub, &change, &name, params, body).await?;
     let state = hub.read_control(true, hub.deadline()).await?;
     let schedule = state.schedule_to_change(&name, only_sender(&change.caller)?)?.ok_or(Refused::Missing)?;
+    require_access(&hub, |rules| rules.template_denial(&schedule.definition.message)).await?;
     let rate_limits =
         check_rate_limits(&hub, &change.caller, std::iter::once(&schedule.definition.message.target), true)
             .await?;

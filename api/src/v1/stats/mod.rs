@@ -96,6 +96,7 @@ async fn stats(
         services: names.into_iter().map(|name| snapshot.service(name)).collect(),
         flows,
         flows_total,
+        denials: flows::denials(&snapshot, service.as_ref()),
         coverage: snapshot.coverage,
     }))
 }

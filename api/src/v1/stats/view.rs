@@ -5,6 +5,7 @@ use std::time::Duration;
 use hub_core::id::ServiceName;
 use hub_core::stats::Counts;
 use hub_core::time::Timestamp;
+use hub_types::access::{AccessMode, DenialCount};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -24,6 +25,10 @@ pub(super) struct StatsView {
     pub flows: Vec<FlowStats>,
     /// How many flows there are.
     pub flows_total: usize,
+    /// What access rules have not allowed, the most frequent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub denials: Vec<DenialCount>,
     /// The senders and targets in `flows`, by name.
     pub services: Vec<ServiceStats>,
 }
@@ -118,6 +123,9 @@ pub(super) struct FlowStats {
     /// True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
     /// a backlog but no registration.
     pub failing: bool,
+    /// Set if an access rule has not allowed some of it: `enforce` if it has refused any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub denied: Option<AccessMode>,
     /// The whole period.
     pub traffic: TrafficStats,
 }

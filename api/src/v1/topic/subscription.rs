@@ -22,6 +22,7 @@ use crate::hub::Hub;
 use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
+use crate::v1::access::require_access;
 use crate::v1::control::{ChangeRequest, change_response};
 use crate::v1::label;
 
@@ -63,6 +64,7 @@ pub(super) async fn subscribe(
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let subscription = Arc::new(parse(&body.bytes)?);
+    require_access(&hub, |rules| rules.subscriber_denial(&service, &topic)).await?;
     label::authorize(&hub, &change.caller, subscription.label.as_deref(), Scope::ClusterAdmin).await?;
     authorize_strict(&hub, &change, &topic, &service, &subscription).await?;
 

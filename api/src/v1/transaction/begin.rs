@@ -83,7 +83,7 @@ pub(super) async fn begin(
     let deadline = hub.deadline();
     let mut errors = Vec::new();
     let request = parse::transaction(&body.bytes, &mut errors)?;
-    check_participants(&hub, &request.participants, deadline, &mut errors).await?;
+    check_participants(&hub, &change.caller, &request.participants, deadline, &mut errors).await?;
     let admission = Admission {
         waits: false,
         hub: &hub,

@@ -119,7 +119,7 @@ pub(super) async fn enlist(
     // A repeated request succeeds even if a service has been removed since.
     let repeats = found.transaction.has_all(&participants);
     if !repeats {
-        check_participants(&hub, &request, deadline, &mut errors).await?;
+        check_participants(&hub, &change.caller, &request, deadline, &mut errors).await?;
     }
     if !errors.is_empty() {
         return Err(Problem::fields(errors));

@@ -16,9 +16,11 @@ use hub_core::transaction::{
 };
 use serde_json::value::RawValue;
 
+use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::json::{self, Path, Reader};
 use crate::problem::Problem;
+use crate::v1::access::check_enlisting;
 use crate::v1::admission::Admission;
 
 /// Deepest nesting of metadata.
@@ -151,6 +153,7 @@ fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) 
 /// does not know a participant, it reads the registry afresh, once.
 pub(super) async fn check_participants(
     hub: &Hub,
+    caller: &Caller,
     participants: &[(usize, Participant)],
     deadline: Instant,
     errors: &mut Vec<FieldError>,
@@ -161,6 +164,8 @@ pub(super) async fn check_participants(
     if !unfit(&hub.view.current()).is_empty() {
         errors.extend(unfit(&hub.read_control(true, deadline).await?));
     }
+    check_enlisting(hub, caller, participants, errors).await?;
+
     let with_metadata = participants.iter().filter(|(_, who)| who.metadata.is_some());
     let too_early: Vec<FieldError> = with_metadata
         .map(|(index, _)| {

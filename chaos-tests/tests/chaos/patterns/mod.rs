@@ -1,5 +1,6 @@
 //! Topics, order, pull, deferral, replies, sagas and schedules, under faults and at their limits.
 
+mod access;
 mod api;
 mod data_loss;
 mod history;

@@ -6,6 +6,9 @@ from typing import Any, Literal, TypeAlias, TypedDict
 
 from typing_extensions import NotRequired
 
+AccessMode: TypeAlias = Literal['enforce', 'report']
+
+
 Attempt: TypeAlias = int
 
 
@@ -26,6 +29,15 @@ class AckInput(TypedDict):
     attempt: NotRequired[int | None]
     reply: NotRequired[Any]
     reply_dropped: NotRequired[bool]
+
+
+class AllowedSender(TypedDict):
+    """
+    Senders, and what they may send.
+    """
+
+    message_types: NotRequired[list[str]]
+    service: str
 
 
 AttemptOutcome: TypeAlias = Literal[
@@ -214,6 +226,26 @@ DeadReason: TypeAlias = Literal[
 
 
 DeliveryMode: TypeAlias = Literal['push', 'pull']
+
+
+class Denial(TypedDict):
+    """
+    Something that a rule does not allow.
+    """
+
+    message_type: NotRequired[str | None]
+    mode: AccessMode | str
+    service: str
+    target: str
+
+
+class DenialCount(TypedDict):
+    """
+    How often a rule has not allowed something.
+    """
+
+    count: int
+    denial: Denial
 
 
 class DrainInput(TypedDict):
@@ -716,6 +748,27 @@ class RetryView(TypedDict):
     retry_on: list[int]
 
 
+class RevocationInput(TypedDict):
+    """
+    What to revoke: exactly one of the two.
+    """
+
+    subject: NotRequired[str | None]
+    token_id: NotRequired[str | None]
+
+
+class RevocationView(TypedDict):
+    """
+    A revocation.
+    """
+
+    by: str
+    reason: NotRequired[str | None]
+    revoked_at: str
+    subject: NotRequired[str | None]
+    token_id: NotRequired[str | None]
+
+
 class Route(TypedDict):
     """
     An instance that may be called.
@@ -905,12 +958,13 @@ class SessionView(TypedDict):
     scopes: list[str]
     service: NotRequired[str | None]
     subject: str
+    token_id: NotRequired[str | None]
 
 
 Severity: TypeAlias = Literal['notice', 'warning', 'critical']
 
 
-SkipReason: TypeAlias = Literal['overlap', 'missed']
+SkipReason: TypeAlias = Literal['overlap', 'missed', 'denied']
 
 
 class SplitView(TypedDict):
@@ -1174,6 +1228,35 @@ class AcceptedView(TypedDict):
     id: str
     replayed: NotRequired[bool]
     status: MessageStatus | str
+
+
+class AccessRule(TypedDict):
+    """
+    Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for any characters.
+    """
+
+    label: NotRequired[str | None]
+    mode: NotRequired[AccessMode | str]
+    senders: NotRequired[list[AllowedSender]]
+    subscribers: NotRequired[list[str]]
+
+
+class AccessRuleItem(TypedDict):
+    """
+    A rule in a list.
+    """
+
+    name: str
+    rule: AccessRule
+
+
+class AccessRulePage(TypedDict):
+    """
+    A page of access rules, sorted by name.
+    """
+
+    items: list[AccessRuleItem]
+    next_cursor: str | None
 
 
 class AttachInput(TypedDict):
@@ -1492,6 +1575,7 @@ class FlowStats(TypedDict):
     The messages from one sender to one target.
     """
 
+    denied: NotRequired[AccessMode | str | None]
     failing: bool
     sender: str
     target: str
@@ -1768,6 +1852,15 @@ class RegistrationInput(TypedDict):
     version: NotRequired[str | None]
 
 
+class RevocationPage(TypedDict):
+    """
+    A page of revocations, those of subjects first.
+    """
+
+    items: list[RevocationView]
+    next_cursor: str | None
+
+
 class SagaContext(TypedDict):
     """
     What a participant learns about a saga.
@@ -1846,6 +1939,8 @@ class SagaStepView(TypedDict):
     A step of a saga.
     """
 
+    action_type: NotRequired[str]
+    compensation_type: NotRequired[str | None]
     messages: list[SagaMessageView]
     name: str
     pivot: bool
@@ -1906,6 +2001,7 @@ class ScheduleView(TypedDict):
     catch_up: CatchUpPolicy | str
     contents_hidden: NotRequired[bool]
     cron: NotRequired[str | None]
+    disabled_by_operator: NotRequired[bool]
     enabled: bool
     every_seconds: NotRequired[int | None]
     label: NotRequired[str | None]
@@ -2000,6 +2096,7 @@ class StatsView(TypedDict):
     """
 
     coverage: StatsCoverage
+    denials: NotRequired[list[DenialCount]]
     flows: list[FlowStats]
     flows_total: int
     series: list[StatsPoint]
@@ -2295,6 +2392,7 @@ class JobPreview(TypedDict):
 
     cutoff: str
     excluded: list[JobExclusion]
+    history_since: NotRequired[str | None]
     matched: int
     more: bool
     newest: list[MessageView]

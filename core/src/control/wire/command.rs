@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::access::AccessCommandV1;
 use super::database::DatabaseCommandV1;
 use super::frozen::frozen;
 use super::saga::{self, SagaCommandV1};
 use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
-    KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
+    KIND_ACCESS, KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
     KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER,
     KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE,
     KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
@@ -378,6 +379,9 @@ impl codec::Command for Command {
             Self::Database(command) => {
                 Envelope::required(KIND_DATABASE, 1, &DatabaseCommandV1::from(command.clone()))
             }
+            Self::Access(command) => {
+                Envelope::required(KIND_ACCESS, 1, &AccessCommandV1::from(command.clone()))
+            }
             Self::Resume => Envelope::required(KIND_RESUME, 1, &()),
             Self::FinishUpgrade(formats) => Envelope::required(KIND_FINISH_UPGRADE, 1, &formats.number()),
         }
@@ -421,6 +425,7 @@ impl codec::Command for Command {
             KIND_SAGA => Self::Saga(decode_body::<SagaCommandV1>(body)?.into()),
             KIND_SCHEDULE => Self::Schedule(decode_body::<ScheduleCommandV1>(body)?.into()),
             KIND_DATABASE => Self::Database(decode_body::<DatabaseCommandV1>(body)?.into()),
+            KIND_ACCESS => Self::Access(decode_body::<AccessCommandV1>(body)?.into()),
             KIND_RESUME => {
                 decode_body::<()>(body)?;
                 Self::Resume
@@ -457,7 +462,7 @@ impl codec::Command for Command {
             Self::Job(command) => job::size_hint(command),
             Self::Saga(command) => saga::size_hint(command),
             Self::Schedule(command) => schedule::size_hint(command),
-            Self::Topic(command) => 64 + topic::encode(command).body.len(),
+            Self::Topic(_) | Self::Access(_) => 64 + self.encode().body.len(),
             Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
             Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),

@@ -3,6 +3,7 @@
 //!
 //! A released shape never changes. To change what is written, add a new version of its kind beside the old one.
 
+mod access;
 mod breaker;
 mod breaker_command;
 mod command;
@@ -71,10 +72,13 @@ pub(super) const KIND_UNSUBSCRIBE: Kind = 51;
 pub(super) const KIND_SAGA: Kind = 52;
 pub(super) const KIND_SCHEDULE: Kind = 53;
 pub(super) const KIND_DATABASE: Kind = 54;
+pub(super) const KIND_ACCESS: Kind = 55;
 pub(super) const KIND_REPLY: Kind = 60;
 pub(super) const KIND_REPLY_TRANSACTION: Kind = 61;
 pub(super) const KIND_SNAPSHOT_REPLACED_TOPICS: Kind = 70;
 pub(super) const KIND_SNAPSHOT_DISABLED_SCHEDULES: Kind = 71;
+pub(super) const KIND_SNAPSHOT_ACCESS_RULE: Kind = 72;
+pub(super) const KIND_SNAPSHOT_REVOCATION: Kind = 73;
 pub(super) const KIND_SNAPSHOT: Kind = 80;
 pub(super) const KIND_SNAPSHOT_MEMBER: Kind = 81;
 pub(super) const KIND_SNAPSHOT_SERVICE: Kind = 82;

@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 frozen!(enum TimingV1 of Timing { Cron { expression: Arc<str>, time_zone: Arc<str> }, Every { seconds: u32 } });
 frozen!(enum OverlapV1 of Overlap { Allow {}, Skip {} });
 frozen!(enum CatchUpV1 of CatchUp { Last {}, None {} });
-frozen!(enum SkipReasonV1 of SkipReason { Overlap {}, Missed {} });
+frozen!(enum SkipReasonV1 of SkipReason { Overlap {}, Missed {}, Denied {} });
 frozen!(enum ScheduleRefusedV1 of Refused { Missing {}, Foreign {}, TooMany {}, TooManyFirings {}, RestoreHold {}, DisabledByOperator {} });
 frozen!(struct RunV1 of Run { date: Timestamp, message: MessageId, is_sent: bool });
 frozen!(struct SkipV1 of Skip { date: Timestamp, reason: SkipReasonV1 });

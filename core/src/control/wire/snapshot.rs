@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::access::{self, AccessRuleV1, RevocationV1};
 use super::breaker::ConfigV1;
 use super::database::DatabaseStateV1;
 use super::job::{self, JobV1};
@@ -16,14 +17,16 @@ use super::schedule::{self, FiringV1, ScheduleV1};
 use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
-    KIND_SNAPSHOT, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DATABASE, KIND_SNAPSHOT_DECISIONS,
-    KIND_SNAPSHOT_DELETED_TOPICS, KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING,
-    KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER,
-    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REQUESTS,
-    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE,
-    KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT, KIND_SNAPSHOT_ACCESS_RULE, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DATABASE,
+    KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_DELETED_TOPICS, KIND_SNAPSHOT_DISABLED_SCHEDULES,
+    KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB,
+    KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_REPLACED_TOPICS,
+    KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_SAGAS,
+    KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
+use crate::access::Revocation;
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
@@ -226,6 +229,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     for part in topic::snapshot_parts(state).chain(sagas).chain(schedule::snapshot_parts(state)) {
         part.write(nil, &mut out);
     }
+    for part in access::snapshot_parts(state) {
+        part.write(nil, &mut out);
+    }
     for (service, record) in &state.breakers {
         let body = BreakerV1 { service: service.clone(), record: RecordV1::from(&**record) };
         Envelope::required(KIND_SNAPSHOT_BREAKER, 1, &body).write(nil, &mut out);
@@ -387,6 +393,14 @@ fn decode_part(
         (KIND_SNAPSHOT_DELETED_TOPICS, 1) => state.deleted_topics = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_REPLACED_TOPICS, 1) => state.replaced_topics = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_DISABLED_SCHEDULES, 1) => state.disabled_schedules = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_ACCESS_RULE, 1) => {
+            let (name, rule): (_, AccessRuleV1) = decode_body(&envelope.body)?;
+            state.access.0.insert(name, rule.into());
+        }
+        (KIND_SNAPSHOT_REVOCATION, 1) => {
+            let revocation = Revocation::from(decode_body::<RevocationV1>(&envelope.body)?);
+            state.revocations.0.insert(revocation.key.clone(), Arc::new(revocation));
+        }
         (KIND_SNAPSHOT_JOB, 1) => state.jobs.put(decode_body::<JobV1>(&envelope.body)?.into()),
         (KIND_SNAPSHOT_JOB, 2) => state.jobs.put(job::decode_part_v2(&envelope.body)?),
         (KIND_SNAPSHOT_ORIGINS, 1) => {

@@ -3,6 +3,7 @@
 //!
 //! `HUB_WRITE_GOLDEN=1` writes missing files, and never changes an existing one.
 
+mod access;
 mod database;
 mod decisions;
 mod jobs;
@@ -497,6 +498,7 @@ fn commands_of_every_release_are_read() {
         .chain(labels::commands())
         .chain(strict::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
+    let all = all.chain(access::commands());
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {

@@ -98,6 +98,9 @@ impl BatchRunner<'_> {
             publications.iter().zip(&leased).zip(settled).filter(|(_, is_settled)| *is_settled)
         {
             self.metrics.published(topic, publication.subscriber_count());
+            for denial in publication.denials() {
+                self.ports.stats.count_denial(denial);
+            }
             self.ports.stats.count_attempt(
                 &one.message.flow(),
                 AttemptOutcome::Delivered,

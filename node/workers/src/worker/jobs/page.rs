@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
+use hub_core::access::enforce;
 use hub_core::control::Formats;
 use hub_core::id::MessageId;
 use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
@@ -150,6 +151,11 @@ impl PageRunner<'_> {
         else {
             return Ok(ItemOutcome::Skipped);
         };
+        if let Err(denial) = enforce(ports.state.borrow().resend_denial(&old.message), &ports.stats) {
+            tracing::warn!(job = %self.job.id, message = %id, %denial, "a job could not send a message again");
+            return Ok(ItemOutcome::Failed);
+        }
+
         let max_age = ports.state.borrow().max_age(&old.message.target);
         let max_age = max_age.unwrap_or_else(|| *ports.max_age.get());
         let mut new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {

@@ -22,10 +22,15 @@ impl Metrics {
         state: Registry,
     ) -> Result<Self, prometheus::Error> {
         let runs = IntCounterVec::new(
-            Opts::new("hub_schedule_runs_total", "Runs of schedules, by result: fired, overlap or missed"),
+            Opts::new(
+                "hub_schedule_runs_total",
+                "Runs of schedules, by result: fired, overlap, missed or denied",
+            ),
             &["result"],
         )?;
-        for result in [FIRED, SkipReason::Overlap.as_str(), SkipReason::Missed.as_str()] {
+        for result in
+            [FIRED, SkipReason::Overlap.as_str(), SkipReason::Missed.as_str(), SkipReason::Denied.as_str()]
+        {
             runs.with_label_values(&[result]);
         }
         let gauge = IntGaugeVec::new(

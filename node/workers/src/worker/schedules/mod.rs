@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use hub_core::access::enforce;
 use hub_core::control::{Command, ScheduleCommand};
 use hub_core::delivery::DeadReason;
 use hub_core::message::Status;
@@ -99,7 +100,7 @@ async fn record_next_run(
         let now = ports.clock.moment().date;
         match schedule.due(timetable, now) {
             Due::Later(date) => tokio::time::sleep(date.since(now).min(MAX_SLEEP)).await,
-            Due::Now(date) => break (date, must_skip(ports, schedule).await?.then_some(SkipReason::Overlap)),
+            Due::Now(date) => break (date, skip_reason(ports, schedule).await?),
             Due::Missed(date) => break (date, Some(SkipReason::Missed)),
         }
     };
@@ -114,8 +115,17 @@ async fn record_next_run(
     ports.propose(Command::Schedule(command)).await
 }
 
+async fn skip_reason(ports: &Ports, schedule: &Schedule) -> Result<Option<SkipReason>, StoreError> {
+    let denial = ports.registry.borrow().access.template_denial(&schedule.definition.message);
+    if enforce(denial, &ports.stats).is_err() {
+        return Ok(Some(SkipReason::Denied));
+    }
+
+    Ok(would_overlap(ports, schedule).await?.then_some(SkipReason::Overlap))
+}
+
 /// Whether runs may not overlap, and one is open.
-async fn must_skip(ports: &Ports, schedule: &Schedule) -> Result<bool, StoreError> {
+async fn would_overlap(ports: &Ports, schedule: &Schedule) -> Result<bool, StoreError> {
     if schedule.definition.overlap == Overlap::Allow {
         return Ok(false);
     }

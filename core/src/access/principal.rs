@@ -85,6 +85,17 @@ impl FromStr for Scope {
     }
 }
 
+/// What tells a token from others of the same subject.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TokenInfo {
+    /// Its `jti`.
+    pub id: Option<String>,
+    /// Its `iat`, in whole seconds.
+    pub issued_at: Option<i64>,
+    /// Whether it is signed with `OTHER_SECRET_KEY`.
+    pub uses_other_key: bool,
+}
+
 /// A verified caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
@@ -96,6 +107,8 @@ pub struct Principal {
     pub no_service_reason: Option<String>,
     /// The token's scopes.
     pub scopes: BTreeSet<Scope>,
+    /// Its token; `None` if calls need none.
+    pub token: Option<TokenInfo>,
     /// Set if a topic has or had the name of its service: see [`State::publications_until`](crate::control::State::publications_until).
     pub publications_until: Option<Timestamp>,
 }

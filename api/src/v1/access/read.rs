@@ -1,0 +1,109 @@
+//! Reading access rules.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use hub_core::access::{AccessRule, Scope};
+use hub_core::id::ServiceName;
+use hub_types::access::AccessRuleItem;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::no_rule;
+use crate::extract::{Caller, Params, service_name};
+use crate::hub::Hub;
+use crate::parameters::ConsistencyParam;
+use crate::problem::Problem;
+use crate::v1::control::read;
+use crate::v1::page::Pager;
+
+const READERS: [Scope; 2] = [Scope::ServicesRead, Scope::ClusterAdmin];
+
+/// A page of access rules, sorted by name.
+#[derive(Debug, Serialize, ToSchema)]
+struct AccessRulePage {
+    /// The rules.
+    items: Vec<AccessRuleItem>,
+    /// Where the next page starts; null at the end.
+    #[schema(required = true)]
+    next_cursor: Option<String>,
+}
+
+/// List access rules
+///
+/// Those of services and of topics, registered or not. `denials` in `GET /stats` shows what they have not allowed.
+#[utoipa::path(
+    get,
+    path = "/api/v1/access",
+    operation_id = "listAccessRules",
+    tag = "access",
+    params(
+        ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
+        ConsistencyParam,
+    ),
+    responses((status = 200, description = "A page.", body = AccessRulePage)),
+)]
+pub(super) async fn list(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    mut params: Params,
+) -> Result<Response, Problem> {
+    caller.require_any(&READERS)?;
+    let consistency = params.consistency();
+    let pager = Pager::<ServiceName>::from_params(&mut params);
+    params.finish()?;
+
+    let control = read(&hub, consistency).await?;
+    let rules = control.state.access.0.range(pager.range());
+    let (items, next_cursor) = pager
+        .take(rules.map(|(name, rule)| {
+            (name, AccessRuleItem { name: name.clone(), rule: AccessRule::clone(rule) })
+        }));
+    Ok(control.respond(&hub, Json(AccessRulePage { items, next_cursor })))
+}
+
+/// Show the access rule of a service
+#[utoipa::path(
+    get,
+    path = "/api/v1/services/{name}/access",
+    operation_id = "getServiceAccess",
+    tag = "access",
+    params(("name" = String, Path, description = "The service's name."), ConsistencyParam),
+    responses((status = 200, description = "The rule.", body = AccessRule)),
+)]
+pub(super) async fn get(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    mut params: Params,
+) -> Result<Response, Problem> {
+    caller.require_any(&READERS)?;
+    let name = service_name(&name)?;
+    let consistency = params.consistency();
+    params.finish()?;
+
+    let control = read(&hub, consistency).await?;
+    let rule = control.state.access.0.get(&name).ok_or_else(|| no_rule(&name))?;
+    Ok(control.respond(&hub, Json(rule)))
+}
+
+/// Show the access rule of a topic
+#[utoipa::path(
+    get,
+    path = "/api/v1/topics/{name}/access",
+    operation_id = "getTopicAccess",
+    tag = "access",
+    params(("name" = String, Path, description = "The topic's name."), ConsistencyParam),
+    responses((status = 200, description = "The rule.", body = AccessRule)),
+)]
+pub(super) async fn get_for_topic(
+    hub: State<Arc<Hub>>,
+    caller: Caller,
+    name: Path<String>,
+    params: Params,
+) -> Result<Response, Problem> {
+    get(hub, caller, name, params).await
+}

@@ -1,0 +1,32 @@
+//! Finds the schedules and subscriptions that an access rule refuses. No caller gets a 403 for those.
+
+use hub_core::access::Denial;
+use hub_core::control::State;
+use hub_types::command;
+
+use super::findings::{Finding, Severity};
+
+pub(super) fn findings(state: &State) -> Vec<Finding> {
+    let mut explanations = Vec::new();
+
+    for schedule in state.schedules.values().filter(|schedule| schedule.enabled) {
+        if let Some(denial) =
+            state.access.template_denial(&schedule.definition.message).filter(Denial::is_enforced)
+        {
+            explanations.push(format!(
+                "the schedule {} does not fire: {denial}; change the rule, or disable it",
+                schedule.name
+            ));
+        }
+    }
+
+    for (topic, subscribers) in &state.subscriptions {
+        for service in subscribers.keys().filter(|service| state.access.withholds_copies(service, topic)) {
+            explanations.push(format!("the access rule of {topic} keeps its publications from {service}: change the rule, or unsubscribe it"));
+        }
+    }
+
+    let finding =
+        |explanation| Finding::new("access_denied", Severity::Warning, explanation, &command::access_list());
+    explanations.into_iter().map(finding).collect()
+}

@@ -1,0 +1,233 @@
+//! `access suggest`: writes rules that allow what the hub has seen: messages, sagas, schedules, transactions and subscriptions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hub_core::access::{Scope, check_rule};
+use hub_core::id::{MessageId, SagaId, ServiceName};
+use hub_types::access::{AccessMode, AccessRule, AllowedSender, DenialCount, ENLIST_TYPE};
+use hub_types::origin::SagaOrigin;
+use message_hub_client::{Call, Client, Error, TopicView};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{read_denials, read_rules};
+use crate::pages::{read_all, read_at_least};
+use crate::{Failure, Output, output};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Only for these services and topics; default: all that are registered.
+    names: Vec<ServiceName>,
+    /// How many of the newest messages to read for each.
+    #[arg(long, default_value_t = 20_000, value_name = "COUNT")]
+    limit: usize,
+}
+
+#[derive(Deserialize)]
+struct StoredMessage {
+    id: MessageId,
+    sender_service: String,
+    message_type: String,
+    /// Set for a copy, which the rule of this topic governs.
+    topic: Option<String>,
+    saga: Option<SagaOrigin>,
+}
+
+#[derive(Deserialize)]
+struct SagaSteps {
+    steps: Vec<StepTypes>,
+}
+
+#[derive(Deserialize)]
+struct StepTypes {
+    target_service: ServiceName,
+    action_type: String,
+    compensation_type: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Schedule {
+    message: ScheduledMessage,
+}
+
+#[derive(Deserialize)]
+struct ScheduledMessage {
+    sender_service: String,
+    #[serde(alias = "topic")]
+    target_service: ServiceName,
+    message_type: String,
+}
+
+#[derive(Deserialize)]
+struct TransactionParties {
+    owner: String,
+    participants: Vec<ServiceName>,
+}
+
+/// The message types by target and sender.
+#[derive(Default)]
+struct SeenTypes(BTreeMap<ServiceName, BTreeMap<String, BTreeSet<String>>>);
+
+impl SeenTypes {
+    fn add(&mut self, sender: &str, target: &ServiceName, message_type: &str) {
+        let senders = self.0.entry(target.clone()).or_default();
+        senders.entry(sender.to_owned()).or_default().insert(message_type.to_owned());
+    }
+
+    fn take_rule(&mut self, name: &ServiceName, topic: Option<&TopicView>) -> AccessRule {
+        let senders = self.0.remove(name).into_iter().flatten();
+        let senders = senders
+            .map(|(service, types)| AllowedSender { service, message_types: Some(Vec::from_iter(types)) });
+
+        AccessRule {
+            senders: Some(senders.collect()),
+            subscribers: topic
+                .map(|topic| topic.subscriptions.iter().map(|one| one.service.clone()).collect()),
+            mode: AccessMode::Report,
+            label: None,
+        }
+    }
+}
+
+pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<(), Failure> {
+    require_full_view(client).await?;
+    let names = if args.names.is_empty() { registered_names(client).await? } else { args.names.clone() };
+    let topics: Vec<TopicView> = read_all(client, "/api/v1/topics?limit=1000").await?;
+
+    let mut seen = SeenTypes::default();
+    for name in &names {
+        add_messages(client, name, args.limit, &mut seen).await?;
+    }
+    for Schedule { message } in read_all(client, "/api/v1/schedules?limit=1000").await? {
+        seen.add(&message.sender_service, &message.target_service, &message.message_type);
+    }
+    add_transactions(client, args.limit, &mut seen).await?;
+
+    let mut rules = BTreeMap::new();
+    for name in BTreeSet::from_iter(names) {
+        let rule = seen.take_rule(&name, topics.iter().find(|topic| topic.name == name.as_str()));
+        warn_of_surprises(&name, &rule);
+        rules.insert(name, rule);
+    }
+
+    let manifest = BTreeMap::from([("access", rules)]);
+    if !output.is_table() {
+        return output.rows(&[], &[], &json!(manifest));
+    }
+    output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
+}
+
+/// With fewer scopes, the lists would silently hold only the token's own work.
+async fn require_full_view(client: &Client) -> Result<(), Failure> {
+    let session: Value = client.send(Call::get("/api/v1/session")).await?.json()?;
+    let has =
+        |scope: Scope| session["scopes"].as_array().is_some_and(|all| all.contains(&json!(scope.as_str())));
+
+    if has(Scope::ClusterAdmin) && (has(Scope::MessagesTrack) || has(Scope::MessagesAdmin)) {
+        return Ok(());
+    }
+    Err(Failure::Usage(
+        "the token needs the scopes cluster:admin and messages:track, to see all traffic".to_owned(),
+    ))
+}
+
+async fn registered_names(client: &Client) -> Result<Vec<ServiceName>, Error> {
+    #[derive(Deserialize)]
+    struct Service {
+        name: ServiceName,
+    }
+
+    let services: Vec<Service> = read_all(client, "/api/v1/services?limit=1000").await?;
+    Ok(services.into_iter().map(|service| service.name).collect())
+}
+
+async fn add_messages(
+    client: &Client,
+    target: &ServiceName,
+    limit: usize,
+    seen: &mut SeenTypes,
+) -> Result<(), Error> {
+    let path = format!("/api/v1/messages?target_service={target}&limit=500");
+    let (messages, has_more) = read_at_least::<StoredMessage>(client, &path, limit).await?;
+    if has_more {
+        output::note(&format!(
+            "warning: read only the newest {} messages of {target}; see --limit",
+            messages.len()
+        ));
+    }
+
+    let mut known_steps = BTreeSet::new();
+    for message in messages.iter().filter(|message| message.topic.is_none() && !message.id.is_test()) {
+        let StoredMessage { sender_service: sender, message_type, .. } = message;
+        seen.add(sender, target, message_type);
+
+        if let Some(saga) = &message.saga
+            && known_steps.insert((sender, message_type, &saga.step))
+        {
+            add_saga(client, sender, saga.id, seen).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A saga starts only if it may send its compensations, too, and the traffic rarely shows those.
+async fn add_saga(client: &Client, sender: &str, id: SagaId, seen: &mut SeenTypes) -> Result<(), Error> {
+    let saga: SagaSteps = match client.send(Call::get(format!("/api/v1/sagas/{id}"))).await {
+        Err(Error::Refused(problem)) if problem.status == 404 => {
+            output::note(&format!(
+                "warning: the saga {id} of {sender} is deleted; its compensations may be missing"
+            ));
+            return Ok(());
+        }
+        response => response?.json()?,
+    };
+
+    for step in saga.steps {
+        for message_type in step.compensation_type.iter().chain([&step.action_type]) {
+            seen.add(sender, &step.target_service, message_type);
+        }
+    }
+    Ok(())
+}
+
+/// The hub lists transactions only until a minute after their end. A rule in report mode has counted the others.
+async fn add_transactions(client: &Client, limit: usize, seen: &mut SeenTypes) -> Result<(), Error> {
+    let (transactions, _) =
+        read_at_least::<TransactionParties>(client, "/api/v1/transactions?limit=500", limit).await?;
+    for TransactionParties { owner, participants } in transactions {
+        let is_service = owner.parse::<ServiceName>().is_ok();
+        for participant in participants.iter().filter(|name| is_service && name.as_str() != owner) {
+            seen.add(&owner, participant, ENLIST_TYPE);
+        }
+    }
+
+    for DenialCount { denial, .. } in read_denials(client, "24h").await? {
+        if !denial.is_enforced() && denial.message_type.as_deref() == Some(ENLIST_TYPE) {
+            seen.add(denial.service.as_str(), &denial.target, ENLIST_TYPE);
+        }
+    }
+
+    // What a rule allows already is not counted.
+    for (name, rule) in read_rules(client).await? {
+        for sender in rule.senders.iter().flatten() {
+            if sender.message_types.iter().flatten().any(|message_type| message_type == ENLIST_TYPE) {
+                seen.add(&sender.service, &name, ENLIST_TYPE);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn warn_of_surprises(name: &ServiceName, rule: &AccessRule) {
+    for error in check_rule(rule, false) {
+        output::note(&format!("warning: edit the rule of {name}: {} {}", error.pointer, error.detail));
+    }
+
+    for AllowedSender { service, message_types } in rule.senders.iter().flatten() {
+        for pattern in message_types.iter().flatten().filter(|message_type| message_type.contains('*')) {
+            output::note(&format!(
+                "warning: {service} has sent the type {pattern:?} to {name}; in a rule, that allows other types, too"
+            ));
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! `revocations`: revokes tokens, and lists and lifts revocations.
+
+use clap::Subcommand;
+use message_hub_client::{Call, push_query};
+use serde_json::json;
+
+use super::args::ClientArgs;
+use super::messages::PageArgs;
+use super::output::Column;
+use super::{Failure, arg_parsers, output, token};
+
+const BASE: &str = "/api/v1/revocations";
+
+const COLUMNS: &[Column] = &[
+    ("SUBJECT", "/subject"),
+    ("TOKEN", "/token_id"),
+    ("REVOKED", "/revoked_at"),
+    ("BY", "/by"),
+    ("REASON", "/reason"),
+];
+const FIELDS: &[Column] = &[("subject", "/subject"), ("token", "/token_id"), ("revoked", "/revoked_at")];
+
+/// Revoke tokens.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Revoke one token, or all tokens of a subject that were issued until now.
+    Add(Change),
+    /// List revocations.
+    List(PageArgs),
+    /// Make revoked tokens valid again.
+    Lift(Change),
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    #[command(flatten)]
+    tokens: TokenSelection,
+    /// Why, for the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+struct TokenSelection {
+    /// The tokens of this service, or with this `sub`.
+    #[arg(long, value_name = "NAME")]
+    subject: Option<String>,
+    /// The token with this `jti`.
+    #[arg(long, value_name = "ID")]
+    token_id: Option<String>,
+    /// The token in this file; - reads standard input.
+    #[arg(long, value_name = "FILE|-")]
+    file: Option<String>,
+}
+
+impl TokenSelection {
+    /// The field of the API, and its value.
+    fn field(self) -> Result<(&'static str, String), Failure> {
+        match (self.subject, self.file) {
+            (Some(subject), _) => Ok(("subject", subject)),
+            (_, Some(file)) => Ok(("token_id", read_token_id(&file)?)),
+            _ => Ok(("token_id", self.token_id.unwrap_or_default())),
+        }
+    }
+}
+
+fn read_token_id(file: &str) -> Result<String, Failure> {
+    let text = arg_parsers::file_or_stdin(file)?;
+    let claims = token::unverified_claims(&text).filter(|_| text.matches('.').count() == 2);
+    let claims =
+        claims.ok_or_else(|| Failure::Usage(format!("{file} must hold one token, and nothing else")))?;
+
+    let no_id = || Failure::Usage(format!("the token has no id (jti): use --subject {}", claims["sub"]));
+    claims["jti"].as_str().map(str::to_owned).ok_or_else(no_id)
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let client = args.client.client()?;
+    let output = args.client.output();
+    let mut path = BASE.to_owned();
+
+    match args.command {
+        Command::Add(Change { tokens, reason }) => {
+            let (field, value) = tokens.field()?;
+            let call = Call::post(path).json(json!({ field: value }).to_string()).reason(reason);
+            output.item(&client.send(call).await?.body, FIELDS)
+        }
+        Command::List(page) => {
+            page.push(&mut path);
+            output.page(&client.send(Call::get(path)).await?.body, COLUMNS)
+        }
+        Command::Lift(Change { tokens, reason }) => {
+            let (field, value) = tokens.field()?;
+            push_query(&mut path, field, &value);
+            client.send(Call::delete(path).reason(reason)).await?;
+            output::note(&format!("lifted the revocation of {value}"));
+            Ok(())
+        }
+    }
+}

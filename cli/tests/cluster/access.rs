@@ -1,0 +1,95 @@
+//! `access` against a node, and the rules in the work that no caller waits for.
+
+use std::fs;
+
+use anyhow::{Context, ensure};
+use serde_json::json;
+
+use crate::commands::User;
+use crate::support::{Http, TestNode, until};
+
+const MANIFEST: &str = "\
+topics: [orders]
+services:
+  billing: {delivery: {mode: pull}}
+  mail: {delivery: {mode: pull}, subscriptions: {orders: {}}}
+schedules:
+  yearly: {cron: '@yearly', message: {sender_service: cron, target_service: billing, message_type: close, content: 1}}
+";
+const PUBLISH: &str = "messages send --sender shop --topic orders --type placed --content 1";
+
+async fn start() -> anyhow::Result<(TestNode, tempfile::TempDir)> {
+    let folder = tempfile::tempdir()?;
+    let node = TestNode::start(&folder.path().join("node"), &[]).await?;
+    node.ready(&Http::new()).await?;
+
+    fs::write(folder.path().join("hub.yaml"), MANIFEST)?;
+    User { home: folder.path(), url: &node.url }.succeed("apply -f hub.yaml").await?;
+    Ok((node, folder))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn suggested_rules_cover_schedules_and_compensations_and_are_applied_exported_and_pruned()
+-> anyhow::Result<()> {
+    let (mut node, folder) = start().await?;
+    let user = User { home: folder.path(), url: &node.url };
+    let message = |message_type| json!({"message_type": message_type, "content": 1});
+    let step = json!({"name": "pay", "target_service": "billing", "action": message("charge"), "compensation": message("refund")});
+    Http::new()
+        .post(&format!("{}/api/v1/sagas", node.url), json!({"sender_service": "shop", "steps": [step]}))
+        .await?;
+    user.succeed(PUBLISH).await?;
+    user.succeed("messages receive billing --wait 1m").await?;
+    user.succeed("messages receive mail --wait 1m").await?;
+
+    let suggested = user.command(&format!("access suggest --url {}", node.url)).output().await?.stdout;
+    fs::write(folder.path().join("access.yaml"), [&b"label: rules\n"[..], &suggested].concat())?;
+    user.succeed("apply -f access.yaml").await?;
+
+    let sender = |service, types: &[&str]| json!({"service": service, "message_types": types});
+    let expected = json!({
+        "billing": {"mode": "report", "senders": [sender("cron", &["close"]), sender("shop", &["charge", "refund"])]},
+        "mail": {"mode": "report", "senders": []},
+        "orders": {"mode": "report", "senders": [sender("shop", &["placed"])], "subscribers": ["mail"]},
+    });
+    assert_eq!(user.succeed("export --label rules").await?["access"], expected);
+    assert_eq!(user.succeed("apply -f access.yaml --prune").await?, json!([]));
+
+    fs::write(folder.path().join("access.yaml"), "label: rules\naccess: {mail: {senders: []}}")?;
+    user.succeed("apply -f access.yaml --prune --yes").await?;
+    assert_eq!(user.succeed("export").await?["access"], json!({"mail": {"mode": "enforce", "senders": []}}));
+    node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_stops_copies_the_runs_of_schedules_and_resends() -> anyhow::Result<()> {
+    let (mut node, folder) = start().await?;
+    let user = User { home: folder.path(), url: &node.url };
+    let publish = async || {
+        let sent = user.succeed(PUBLISH).await?;
+        Http::new().wait_delivered(&node.url, sent["id"].as_str().context("no id")?).await
+    };
+
+    // A copy goes by the rule of its topic alone.
+    user.succeed("access set mail --no-senders").await?;
+    user.succeed("access set orders --subscriber billing --report").await?;
+    assert_eq!(publish().await?["copies"][0]["target_service"], "mail");
+    user.succeed("access set orders --subscriber billing").await?;
+    assert_eq!(publish().await?["copies"], json!([]));
+
+    user.succeed("schedules set often --every 1s --sender cron --target billing --type tick").await?;
+    user.succeed("access set billing --sender cron=close").await?;
+    until("a run is denied", || async {
+        ensure!(user.succeed("schedules get often").await?["last_skip"]["reason"] == "denied");
+        Ok(())
+    })
+    .await?;
+
+    user.succeed("access set orders --no-senders").await?;
+    let (_, job) = user.run("messages resend --service orders --yes --reason test").await?;
+    assert_eq!([&job["done"], &job["failed"]], [0, 2], "{job}");
+    assert_eq!(user.succeed("access denials").await?.as_array().map(Vec::len), Some(4));
+    node.stop().await;
+    Ok(())
+}

@@ -1,0 +1,10 @@
+//! Who may do what: callers and their scopes, the access rules of services and topics, and revoked tokens.
+
+mod principal;
+mod revocation;
+mod rule;
+
+pub use hub_types::access::{AccessMode, AccessRule, AllowedSender, Denial, ENLIST_TYPE};
+pub use principal::{Principal, Scope, TokenInfo, UnknownScope};
+pub use revocation::{Revocation, RevocationKey, Revocations};
+pub use rule::{AccessRules, check_rule, enforce};

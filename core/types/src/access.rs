@@ -1,0 +1,136 @@
+//! The requests and responses about access rules.
+
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::id::ServiceName;
+
+/// The message type under which a rule allows a sender to enlist the service in its transactions.
+pub const ENLIST_TYPE: &str = "hub.transaction";
+
+/// Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for any characters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"senders": [{"service": "shop", "message_types": ["payment.*"]}], "mode": "report"})))]
+pub struct AccessRule {
+    /// A message must match one of these. If left out, everyone may send.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub senders: Option<Vec<AllowedSender>>,
+    /// Patterns of the services that may subscribe to the topic. If left out, all may.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub subscribers: Option<Vec<String>>,
+    /// What happens to the others; default `enforce`.
+    pub mode: AccessMode,
+    /// Names the manifest that manages it. If left out, an existing rule keeps its label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+}
+
+/// Senders, and what they may send.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AllowedSender {
+    /// A pattern of service names.
+    pub service: String,
+    /// Patterns of message types; all if left out. `hub.transaction` allows enlisting the target in a transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub message_types: Option<Vec<String>>,
+}
+
+/// A key without a value could mean everyone, or nobody.
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    let error =
+        || serde::de::Error::custom("must be a list: `[]` allows nobody, and leaving it out allows everyone");
+    Option::deserialize(from)?.map(Some).ok_or_else(error)
+}
+
+/// What a rule does with a call that it does not allow: `enforce` refuses it, and `report` only counts it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub enum AccessMode {
+    /// Refuses it.
+    #[default]
+    Enforce,
+    /// Only counts it.
+    Report,
+}
+
+impl AccessMode {
+    /// All modes.
+    pub const ALL: [Self; 2] = [Self::Enforce, Self::Report];
+
+    /// The name used in interfaces.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Enforce => "enforce",
+            Self::Report => "report",
+        }
+    }
+}
+
+/// A rule in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AccessRuleItem {
+    /// The service or the topic.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub name: ServiceName,
+    /// Its rule.
+    pub rule: AccessRule,
+}
+
+/// Something that a rule does not allow.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Denial {
+    /// The service or the topic that has the rule.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub target: ServiceName,
+    /// The sender or the subscriber.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub service: ServiceName,
+    /// What the sender sends; absent for a subscriber.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_type: Option<String>,
+    /// The mode of the rule at that time.
+    pub mode: AccessMode,
+}
+
+impl Denial {
+    /// Whether the call is refused.
+    #[must_use]
+    pub fn is_enforced(&self) -> bool {
+        self.mode == AccessMode::Enforce
+    }
+}
+
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { target, service, .. } = self;
+        match self.message_type.as_deref() {
+            Some(ENLIST_TYPE) => {
+                write!(f, "{service} may not enlist {target} in a transaction (type {ENLIST_TYPE:?})")
+            }
+            Some(message_type) => write!(f, "{service} may not send {message_type:?} to {target}"),
+            None => write!(f, "{service} may not subscribe to {target}"),
+        }
+    }
+}
+
+/// How often a rule has not allowed something.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DenialCount {
+    /// What it was.
+    pub denial: Denial,
+    /// Calls, messages, runs of schedules, and copies of publications.
+    pub count: u64,
+}
