@@ -79,15 +79,9 @@ function errorsIn(value: unknown, depth: number): Error[] {
   return isPlainObject(value) ? Object.values(value).flatMap((item) => errorsIn(item, depth - 1)) : [];
 }
 
-/** The error in a result of `Promise.allSettled`. */
+/** The error in a result of `Promise.allSettled`. With any other reason, the item may be an ordinary reply. */
 function rejectionOf(item: unknown): Error | undefined {
-  if (!isPlainObject(item) || item.status !== "rejected" || Object.keys(item).join() !== "status,reason")
-    return undefined;
-
-  const cause = item.reason;
-  return isError(cause)
-    ? cause
-    : new Error("the function returned a rejection of Promise.allSettled", { cause });
+  return isPlainObject(item) && item.status === "rejected" && isError(item.reason) ? item.reason : undefined;
 }
 
 function isPlainObject(value: unknown): value is Record<string, unknown> {

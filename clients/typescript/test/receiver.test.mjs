@@ -97,11 +97,13 @@ test("a rejection among returned results is the handler's failure", async () => 
     /bug/,
   );
   await assert.rejects(
-    run(async () => ({ results: await settle("text") })),
-    { cause: "text" },
+    run(async () => ({ results: await settle(new Error("bug")) })),
+    /bug/,
   );
   await run(() => settle());
-  await run(() => [{ id: 7, status: "rejected", reason: "sold out" }]);
+
+  const reply = [{ status: "rejected", reason: "sold out" }];
+  assert.deepEqual(await run(() => reply), reply);
 });
 
 test("outgoing follows a synchronous transaction, and warns once if no relay runs", async (t) => {
