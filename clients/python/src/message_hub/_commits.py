@@ -20,14 +20,15 @@ _READ_SECONDS = 3
 databases: WeakSet["Database[Any]"] = WeakSet()
 
 
-def may_confirm(message_id: str, loop: asyncio.AbstractEventLoop | None = None) -> bool:
-    """Without any database, only the application's word is left."""
+def may_confirm(message_id: str, sender_has_url: bool, loop: asyncio.AbstractEventLoop | None = None) -> bool:
+    """Without a database, the check-back knows best. If none may come, the application's word is left."""
     if not databases:
+        result = "leaves that to the check-back" if sender_has_url else "confirms unless the block raises"
         warn_once(
             "this process has no `database`, so `hub.outbox()` cannot see whether you have committed:"
-            " create one, or let the error of a failed commit leave the block"
+            f" it {result}"
         )
-        return True
+        return not sender_has_url
 
     reads = [
         database._submit(partial(database._has_committed, message_id), loop)
