@@ -47,8 +47,12 @@ def test_once_does_not_repeat_a_handler_that_has_committed_unnoticed(hub, start,
 
 def test_a_transaction_that_has_ended_refuses_statements_and_reports_no_commit(hub, start, db):
     insert = "INSERT OR ROLLBACK" if isinstance(db, sqlite3.Connection) else "INSERT"
+    rollbacks = ["ROLLBACK"]
+    if isinstance(db, psycopg.Connection):
+        rollbacks += ["ROLLBACK AND CHAIN", "ROLLBACK; BEGIN"]
+
     with start() as target:
-        for sql in (f"{insert} INTO hub_inbox (message_id) VALUES ('twice'), ('twice')", "ROLLBACK"):
+        for sql in (f"{insert} INTO hub_inbox (message_id) VALUES ('twice'), ('twice')", *rollbacks):
             assert ended(hub, hub.send(target.name, "swallow", sql, max_retries=0))["status"] == "dead_letter"
         assert hub.request(target.name, "straggler", None) == [True, True]
         assert effects(db) == []

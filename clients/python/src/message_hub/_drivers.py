@@ -30,6 +30,9 @@ _INSUFFICIENT_PRIVILEGE = "42501"
 _FINAL_COMMIT = re.compile(
     r"(^\s*(/\*[^*]*\*/\s*)?(COMMIT|END)|;\s*COMMIT)(\s+(WORK|TRANSACTION))?[\s;]*$", re.IGNORECASE
 )
+_CHAINED_ROLLBACK = re.compile(
+    r"\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?(\s+AND\s+CHAIN|\s*;)", re.IGNORECASE
+)
 
 
 class _DriverDatabase(Database[ConnectionT]):
@@ -169,7 +172,10 @@ class _Guard:
             raise RuntimeError(_ENDED)
         if method == "execute" and args:
             text = args[0].as_string(self._target) if hasattr(args[0], "as_string") else args[0]
-            if isinstance(text, str) and _FINAL_COMMIT.search(text):
+            if isinstance(text, str) and _CHAINED_ROLLBACK.match(text):
+                # What follows would commit by itself, or begin a transaction that passes for this one.
+                args = ("ROLLBACK",)
+            elif isinstance(text, str) and _FINAL_COMMIT.search(text):
                 args = (_FINAL_COMMIT.sub("", text), *args[1:])
 
         result = getattr(self._target, method)(*args, **kwargs)

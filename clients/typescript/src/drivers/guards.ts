@@ -12,18 +12,24 @@ export type Wrapper = (original: Method, ...args: unknown[]) => unknown;
 const FINAL_COMMIT =
   /(?:^\s*(?:\/\*[^*]*\*\/\s*)?(?:COMMIT|END)|(;)\s*COMMIT)(?:\s+(?:WORK|TRANSACTION))?[\s;]*$/i;
 const FINAL_ROLLBACK = /(^|;)\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?[\s;]*$/i;
+const CHAINED_ROLLBACK = /^\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?(\s+AND\s+CHAIN|\s*;)/i;
 
 export type GuardScope = Omit<TransactionScope<unknown>, "nest">;
 
 /** The SQL to run for a statement of the application. Throws if the transaction has ended. */
 export function checkStatement(scope: GuardScope, sql: string): string {
   scope.use();
-  if (FINAL_ROLLBACK.test(sql)) scope.setRollbackOnly();
-  return withoutCommit(sql);
+
+  const statement = withinTransaction(sql);
+  if (FINAL_ROLLBACK.test(statement)) scope.setRollbackOnly();
+  return statement;
 }
 
 /** Only the end of its block commits a transaction. The savepoint is a statement without an effect. */
-export function withoutCommit(sql: string): string {
+export function withinTransaction(sql: string): string {
+  // What follows would commit by itself, or begin a transaction that passes for this one.
+  if (CHAINED_ROLLBACK.test(sql)) return "ROLLBACK";
+
   return sql.replace(FINAL_COMMIT, "$1 SAVEPOINT hub_commit");
 }
 

@@ -3,7 +3,7 @@
 import type { DatabaseAdapter, SqlValue } from "../adapter.js";
 import { Database } from "../database.js";
 import { schemaSql } from "../tables.js";
-import { intercept, withoutCommit, type GuardScope, type Wrapper } from "./guards.js";
+import { intercept, withinTransaction, type GuardScope, type Wrapper } from "./guards.js";
 
 export interface SQLiteConnection {
   /** `node:sqlite` calls it `isTransaction`. */
@@ -64,9 +64,9 @@ function guard<Connection extends SQLiteConnection>(connection: Connection, scop
   };
 
   return intercept(connection, {
-    exec: (exec, sql, ...rest) => checked(exec, withoutCommit(String(sql)), ...rest),
+    exec: (exec, sql, ...rest) => checked(exec, withinTransaction(String(sql)), ...rest),
     prepare(prepare, sql, ...rest) {
-      const statement = prepare(withoutCommit(String(sql)), ...rest) as object;
+      const statement = prepare(withinTransaction(String(sql)), ...rest) as object;
       return intercept(statement, { run: checked, get: checked, all: checked, iterate: checked });
     },
   });
