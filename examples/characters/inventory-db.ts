@@ -3,6 +3,7 @@
 import { drizzle } from "drizzle-orm/libsql";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import { schemaSql } from "message-hub";
+import { WriteGuard } from "message-hub/drizzle";
 
 export const bags = sqliteTable("bags", {
   id: integer().primaryKey(),
@@ -16,7 +17,7 @@ export const items = sqliteTable("items", {
   name: text().notNull(),
 });
 
-export const db = drizzle("file:inventory.db");
+export const db = drizzle("file:inventory.db", { logger: new WriteGuard() });
 
 // A real service leaves this to drizzle-kit: see docs/drizzle.md.
 await db.$client.executeMultiple(`

@@ -129,6 +129,12 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     );
   }
 
+  /** Whether an open transaction of this adapter has started the caller, awaited or not. */
+  static isOpenAroundCaller<Connection>(adapter: Adapter<Connection>): boolean {
+    const scope = Scope.#enclosing(adapter);
+    return scope !== undefined && scope.root.#state === "open";
+  }
+
   /** Runs `hook` after the commit of the open transaction around the caller, or at once if there is none. */
   static async afterEnclosing(hook: Hook): Promise<void> {
     const outermost = [...(enclosing.getStore()?.values() ?? [])].find(({ root }) => root.#state === "open");

@@ -9,6 +9,7 @@ import type { DatabaseAdapter, TransactionScope, Work } from "../adapter.js";
 import { libsqlAdapter, type LibsqlClient } from "../drivers/libsql.js";
 import { pgAdapter, type PostgresPool } from "../drivers/pg.js";
 import { postgresJsAdapter, type PostgresJsPool } from "../drivers/postgres-js.js";
+import { WriteGuard } from "./write-guard.js";
 
 /** What `drizzle()` returns. Its classes are not imported, because they differ between `import` and `require`. */
 export interface Drizzle<Tx> {
@@ -17,6 +18,7 @@ export interface Drizzle<Tx> {
 
 interface Session {
   client: object;
+  logger: unknown;
 }
 
 /** A transaction, with the arguments of its constructor. */
@@ -36,7 +38,14 @@ export async function drizzleAdapter<Tx>(db: Drizzle<Tx>): Promise<DatabaseAdapt
   const driver = driverAdapter((db as { session?: Session }).session);
   const template = (await db.transaction((tx) => Promise.resolve(tx))) as Template;
   const { constructor: Transaction, dialect, session, schema } = template;
-  const sessionWith = (fields: object) => Object.assign(Object.create(session) as object, fields);
+
+  const writeGuard = session.logger;
+  if (!(writeGuard instanceof WriteGuard))
+    throw new TypeError(
+      "give drizzle() the option { logger: new WriteGuard() }: otherwise, a retry repeats a handler's writes through `db`",
+    );
+  const sessionWith = (fields: object) =>
+    Object.assign(Object.create(session) as object, { logger: writeGuard.logger }, fields);
 
   const adapter: Required<DatabaseAdapter<Tx, unknown>> = {
     ...driver,
@@ -51,7 +60,9 @@ export async function drizzleAdapter<Tx>(db: Drizzle<Tx>): Promise<DatabaseAdapt
       return Object.assign(tx, { transaction: (work: Work<Tx, unknown>) => scope.nest(work) }) as Tx;
     },
   };
+
   await requireGuarded(adapter, template);
+  writeGuard.adapters.push(adapter);
   return adapter;
 }
 

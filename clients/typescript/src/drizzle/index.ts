@@ -6,6 +6,8 @@ import { Maintenance } from "../maintenance.js";
 import { RECORD_TABLES } from "../tables.js";
 import { drizzleAdapter, type Drizzle } from "./adapter.js";
 
+export { WriteGuard } from "./write-guard.js";
+
 /** For the drivers `node-postgres`, `postgres-js` and `libsql`. Its connections are Drizzle's `tx`. */
 export class DrizzleDatabase<Tx> extends Database<Tx> {
   #maintenance: Maintenance | undefined;

@@ -9,7 +9,7 @@ import { DrizzleDatabase } from "message-hub/drizzle";
 import { deliver, HubServer } from "message-hub/testing";
 import { z } from "zod";
 
-import { pullService } from "../support.mjs";
+import { deferred, pullService } from "../support.mjs";
 import { close, db, effects, isPostgres, migrate, query, url } from "./open.mjs";
 
 const server = await HubServer.start();
@@ -53,6 +53,31 @@ test("a handler that fails twice charges and sends once", async () => {
 
   assert.deepEqual(await hub.request("shop", "charge", null), [3, [{ name: "charge" }]]);
   await assertOutcome(["charge"], ["held", "row"]);
+});
+
+test("a write through db is refused inside a handler, and nowhere else", async () => {
+  const run = (work) => deliver(new Receiver().on("t", database.once(work)), "t");
+  const prepared = write(db, "prepared").prepare("outside");
+  const writes = [
+    () => write(db, "outside"),
+    () => prepared.execute(),
+    () => query("/* app */ WITH one AS (SELECT 1) UPDATE effects SET name = 'outside'"),
+  ];
+  // SQLite cannot even begin a second transaction.
+  if (isPostgres) writes.push(...[write, mail].map((work) => () => db.transaction((tx) => work(tx, "own"))));
+
+  for (const work of writes)
+    await assert.rejects(run(work), (error) => /write through `tx`/.test(error.cause ?? error));
+
+  const committed = deferred();
+  let later;
+  await run(() => {
+    later = committed.then(() => write(db, "later"));
+    return query("WITH one AS (SELECT 'delete from' AS text) SELECT * FROM one");
+  });
+  committed.resolve();
+  await later;
+  await assertOutcome(["later"]);
 });
 
 test("replicas that get the same message at once handle it once", async () => {

@@ -4,6 +4,7 @@ import { sql } from "drizzle-orm";
 import { pgTable, text as pgText } from "drizzle-orm/pg-core";
 import { sqliteTable, text } from "drizzle-orm/sqlite-core";
 import { schemaSql } from "message-hub";
+import { WriteGuard } from "message-hub/drizzle";
 
 export const { DRIVER: driver, DATABASE: url } = process.env;
 export const isPostgres = driver !== "libsql";
@@ -12,7 +13,11 @@ export const effects = isPostgres
   : sqliteTable("effects", { name: text() });
 
 const { drizzle } = await import(`drizzle-orm/${driver}`);
-export const db = drizzle({ connection: isPostgres ? url : { url, timeout: 30_000 }, schema: { effects } });
+export const db = drizzle({
+  connection: isPostgres ? url : { url, timeout: 30_000 },
+  schema: { effects },
+  logger: new WriteGuard(),
+});
 export const close = () => (isPostgres ? db.$client.end() : db.$client.close());
 
 export async function query(statement, tx = db) {

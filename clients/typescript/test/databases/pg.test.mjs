@@ -8,7 +8,7 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import { drizzle as drizzleProxy } from "drizzle-orm/pg-proxy";
 import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
 import { Database, Hub, outgoing, PostgresDatabase, Receiver } from "message-hub";
-import { DrizzleDatabase } from "message-hub/drizzle";
+import { DrizzleDatabase, WriteGuard } from "message-hub/drizzle";
 import { deliver } from "message-hub/testing";
 import pg from "pg";
 import postgres3 from "postgres3";
@@ -23,6 +23,18 @@ test("Drizzle is refused without transactions on connections of their own", asyn
   await assert.rejects(DrizzleDatabase.open(drizzle(new pg.Client(url)), hub), /give Drizzle a Pool/);
   await assert.rejects(DrizzleDatabase.open(drizzleProxy(assert.fail), hub), /is not supported/);
   await assert.rejects(DrizzleDatabase.open(drizzlePostgresJs(postgres3(url)), hub), /use postgres 4/);
+});
+
+test("Drizzle is refused without a WriteGuard, which keeps the application's logger", async (t) => {
+  const open = (logger) =>
+    DrizzleDatabase.open(drizzle(db.$client, { logger }), new Hub({ service: "shop" }));
+  await assert.rejects(open(false), /new WriteGuard/);
+
+  const logged = [];
+  const database = await open(new WriteGuard({ logQuery: (sql) => logged.push(sql) }));
+  t.after(() => database.close());
+  await database.transaction((tx) => query("DELETE FROM effects", tx));
+  assert.deepEqual([logged[0], logged.at(-1)], ["begin", "DELETE FROM effects"]);
 });
 
 test("an adapter of three members gives once, savepoints and outgoing", async () => {
