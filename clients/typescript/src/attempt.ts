@@ -23,6 +23,7 @@ export class AbortedError extends Retry {
 export const currentAttempt = new AsyncLocalStorage<Attempt | undefined>();
 
 const byMessage = new WeakMap<Message, Attempt>();
+const runningById = new Map<string, Attempt>();
 
 export class Attempt {
   readonly #controller = new AbortController();
@@ -56,9 +57,11 @@ export class Attempt {
     byMessage.set(this.message, this);
   }
 
-  /** A shared queue may pass a message on in the context of another one. */
+  /** A shared queue may pass a message, or a copy of it, on in the context of another one. */
   static of(message: Message): Attempt | undefined {
-    return byMessage.get(message) ?? currentAttempt.getStore();
+    const current = currentAttempt.getStore();
+    const other = current?.message.id === message.id ? undefined : runningById.get(message.id);
+    return byMessage.get(message) ?? other ?? current;
   }
 
   /** The attempt that limits the caller. A timer or a queue outlives an aborted attempt that has started it. */
@@ -70,6 +73,9 @@ export class Attempt {
 
   /** Rejects when the attempt is aborted, at the latest: a promise that hangs holds no slot. */
   async run<T>(work: () => Promise<T>, timeoutMs: number | undefined): Promise<T> {
+    const { id } = this.message;
+    runningById.set(id, this);
+
     this.#timeoutMs = timeoutMs;
     const timer = timeoutMs && setTimeout(() => this.#timeOut(), timeoutMs);
     try {
@@ -80,6 +86,7 @@ export class Attempt {
     } finally {
       clearTimeout(timer);
       this.#timeoutMs = undefined;
+      if (runningById.get(id) === this) runningById.delete(id);
     }
   }
 

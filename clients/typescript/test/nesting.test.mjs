@@ -107,6 +107,34 @@ test("once in a shared queue does not join the transaction of another message", 
   assert.deepEqual(effects(), ["b"]);
 });
 
+for (const [form, pass] of [
+  ["another message", (message) => message],
+  ["a copy of another message", (message) => ({ ...message })],
+]) {
+  test(`once for ${form} does not join a handler that awaits it`, async () => {
+    const { database, receiver, write } = setUp();
+    const [queued, result] = [deferred(), deferred()];
+
+    receiver.on(
+      "a",
+      database.once(async () => {
+        const job = await queued;
+        result.resolve(await job().catch((error) => error));
+        throw new Error("a fails");
+      }),
+    );
+    receiver.on("b", (message) => {
+      queued.resolve(() => database.once(() => write("b"))(pass(message)));
+      return result;
+    });
+
+    await Promise.all([
+      assert.rejects(deliver(receiver, "a"), /a fails/),
+      assert.rejects(deliver(receiver, "b"), /a second transaction/),
+    ]);
+  });
+}
+
 test("a transaction's own job in a queue must name its connection", async () => {
   const { database, write, effects } = setUp();
   const queue = fastq.promise((job) => job(), 1);

@@ -30,6 +30,7 @@ class Attempt:
     """Any thread may use it."""
 
     def __init__(self, message_id: str, number: int, timeout: float | None) -> None:
+        self.message_id = message_id
         self._timeout = timeout
         self._started_at = time.monotonic()
         self._has_ended = False
@@ -46,6 +47,10 @@ class Attempt:
     @property
     def elapsed(self) -> float:
         return time.monotonic() - self._started_at
+
+    @property
+    def has_ended(self) -> bool:
+        return self._has_ended
 
     @property
     def is_overdue(self) -> bool:

@@ -17,7 +17,7 @@ from ._message import ContentT, Message, Reject
 from ._outcome import encode_reply, require_done
 from ._runtime import submit
 from ._saga_steps import run_step
-from ._scope import Scope, enclosing_scope
+from ._scope import Scope, enclosing_scope, refuse_other_message
 from ._validation import content_parser
 
 if TYPE_CHECKING:
@@ -86,6 +86,8 @@ class Database(ABC, Generic[ConnectionT]):
             return self._call(handler, parse(message) if parse else message, connection)
 
         def run(message: Message) -> Any:
+            refuse_other_message(self, message)
+
             if message.saga:
                 with self.transaction() as connection:
                     result = run_step(self, connection, message, message.saga, partial(call, connection))

@@ -10,10 +10,11 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from ._attempt import current_attempt
+from ._attempt import attempts, current_attempt
 
 if TYPE_CHECKING:
     from ._database import Database
+    from ._message import Message
 
 NOT_COMMITTED = "cannot commit: the transaction has failed or ended inside its block"
 
@@ -88,6 +89,17 @@ def join_or_begin(
         database._after_commit(hook)
     if closed:
         raise closed
+
+
+def refuse_other_message(database: "Database[Any]", message: "Message") -> None:
+    """Its own handler would report success, and the enclosing transaction could still roll back."""
+    current = current_attempt.get()
+    if current is None or current.message_id == message.id or not enclosing_scope(database):
+        return
+
+    owner = attempts.get((message.id, message.attempt))
+    if owner and not owner.has_ended:
+        raise RuntimeError("`once` cannot run inside the transaction of another message")
 
 
 def _refuse_child_task(database: "Database[Any]") -> None:
