@@ -1,7 +1,9 @@
 """The outboxes on the plain drivers, and the drivers beside an ORM."""
 
 import sqlite3
-from contextlib import contextmanager, suppress
+import uuid
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
 
 import psycopg
 import pytest
@@ -144,3 +146,51 @@ def test_an_adapter_of_three_methods_gets_outgoing_and_notices_a_failed_transact
     with pytest.raises(RuntimeError, match="cannot commit"):
         send("SELECT 1 / 0")
     assert query(database_url, COUNT_OUTGOING) == [1]
+
+
+def test_outgoing_refuses_keys_that_the_hub_would_refuse_after_the_commit(driver, database_url):
+    with driver.transaction() as db:
+        for name, limit in [("idempotency_key", 255), ("ordering_key", 128)]:
+            for key in ("", "k" * (limit + 1), 7, 0.5):
+                with pytest.raises((TypeError, ValueError), match=f"{name} must"):
+                    outgoing(db).send("mail", "refused", None, **{name: key})
+            for key in ("🔑" * limit, uuid.uuid4(), None):
+                outgoing(db).send("mail", "kept", None, **{name: key})
+
+        with pytest.raises(ValueError, match="control characters"):
+            outgoing(db).send("mail", "refused", None, ordering_key="a\nb")
+
+    assert query(database_url, COUNT_OUTGOING) == [6]
+
+
+@on_both
+def test_outgoing_is_refused_after_the_commit_of_a_connection(driver, database_url):
+    module = sqlite3 if database_url.startswith("sqlite") else psycopg
+    with closing(module.connect(database_url.removeprefix("sqlite:///"))) as own:
+        own.execute("DELETE FROM hub_inbox")
+        outgoing(own).send("mail", "kept", None)
+        own.commit()
+        with pytest.raises(RuntimeError, match="needs an open transaction"):
+            outgoing(own).send("mail", "late", None)
+
+
+def test_once_for_another_message_does_not_join_the_handler_that_runs_it(driver):
+    receiver, queued, result = Receiver(), Future(), Future()
+
+    @receiver.on("a")
+    @driver.once
+    def drain(message, db):
+        try:
+            result.set_result(driver.once(lambda *_: None)(queued.result()))
+        except RuntimeError as error:
+            result.set_exception(error)
+        raise KeyError
+
+    @receiver.on("b")
+    def enqueue(message):
+        queued.set_result(message)
+        return result.result()
+
+    with ThreadPoolExecutor() as threads, pytest.raises(RuntimeError, match="another message"):
+        threads.submit(deliver, receiver, "a", None)
+        deliver(receiver, "b", None)

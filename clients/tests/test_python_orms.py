@@ -7,13 +7,15 @@ from contextlib import closing, suppress
 
 import pytest
 from django.db import transaction
-from sqlalchemy import event
+from sqlalchemy import create_engine, event
 from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm import sessionmaker
 from sqlalchemy.util import await_only
 from werkzeug.serving import make_server
 
 from message_hub import AsyncHub, Message, Participant, Receiver, Reject, SagaContext, _outgoing, outgoing
 from message_hub._attempt import AbortedError
+from message_hub.sqlalchemy import SQLAlchemyDatabase
 from message_hub.testing import AsyncHubServer
 from orms import ORMS, AsyncAlchemy, Django, Effect, SyncAlchemy, in_loop, on_both, on_postgres, query
 from support import SECRET, ended, pull_service, statuses, until
@@ -170,12 +172,14 @@ def test_a_correlation_id_that_postgres_cannot_store_does_not_fail_the_handler(o
 @only(SyncAlchemy)
 def test_a_session_cannot_commit_without_a_message_that_was_expunged(orm):
     with orm.sessions() as session:
+        session.begin()
         outgoing(session).send("mail", "note", "expunged")
         session.expunge_all()
         with pytest.raises(RuntimeError, match="expunged"):
             session.commit()
 
         session.rollback()
+        session.begin()
         outgoing(session).send("mail", "note", "flushed")
         session.flush()
         session.expunge_all()
@@ -323,3 +327,88 @@ def test_held_messages_wait_for_the_outermost_atomic(server, hub, orm):
             outbox.send(mail, "note", None)
         assert statuses(hub, mail) == ["held"]
     assert statuses(hub, mail) == ["pending"]
+
+
+@only(SyncAlchemy)
+def test_outgoing_is_refused_after_the_last_commit(orm):
+    for source in (orm.sessions, orm.engine.connect):
+        with source() as db:
+            orm.execute(db, "DELETE FROM effects")
+            db.commit()
+            with pytest.raises(RuntimeError, match="needs an open transaction"):
+                outgoing(db).send("mail", "note", "late")
+
+
+@only(SyncAlchemy)
+@pytest.mark.parametrize("end", ["commit", "rollback", "flush", "close"])
+def test_a_session_that_closes_with_undecided_messages_logs_them(orm, caplog, end):
+    with orm.sessions() as session:
+        # Like the `refresh` after a commit, this begins a transaction.
+        session.get(Effect, "row")
+        outgoing(session).send("mail", "note", None)
+        if end != "close":
+            session.begin_nested().commit()
+            session.begin_nested().rollback()
+        getattr(session, end)()
+
+    assert ("closed without a commit" in caplog.text) == (end in ("flush", "close"))
+
+
+@on_postgres
+@only(SyncAlchemy)
+def test_a_schema_translate_map_moves_all_tables(orm):
+    def handle(message, session):
+        outgoing(session).send("mail", "note", "session")
+        outgoing(session.connection()).send("mail", "note", "connection")
+        session.flush()
+        session.connection().execution_options(schema_translate_map={None: "another"})
+        return message.attempt
+
+    query(orm.url, 'CREATE SCHEMA "Tenant"')
+    engine = orm.engine.execution_options(schema_translate_map={None: "Tenant"})
+    orm.database = SQLAlchemyDatabase(sessionmaker(engine))
+    orm.database.metadata.create_all(engine)
+    orm.database.metadata.drop_all(orm.engine)
+
+    for saga in (None, ACTION):
+        assert [orm.deliver(handle, id="same", attempt=attempt, saga=saga) for attempt in (1, 2)] == [1, 1]
+    orm.database.prune()
+    assert query(orm.url, 'SELECT count(*) FROM "Tenant".hub_outgoing') == [4]
+
+
+@only(SyncAlchemy)
+def test_a_session_with_binds_must_name_the_engine_of_the_sdk_and_write_only_there(orm):
+    def send():
+        with sessions.begin() as session:
+            outgoing(session).send("mail", "note", None)
+
+    sessions = sessionmaker(binds={Effect: orm.engine})
+    orm.database = SQLAlchemyDatabase(sessions)
+    for use in (send, lambda: orm.database.metadata, lambda: orm.deliver(print)):
+        with pytest.raises(ValueError, match="pass `bind`"):
+            use()
+
+    sessions.configure(bind=orm.engine)
+    orm.deliver(lambda _, db: orm.add(db, "kept"))
+    assert orm.effects() == ["kept"]
+
+    other = create_engine("sqlite://")
+    sessions.configure(binds={Effect: other})
+    with pytest.raises(RuntimeError, match="outside the handler's transaction"):
+        orm.deliver(lambda _, db: db.add(Effect(name="elsewhere")))
+    other.dispose()
+
+
+@on_postgres
+@only(SyncAlchemy, AsyncAlchemy)
+def test_another_session_in_a_handler_may_only_read(orm):
+    def handle(message, session):
+        with sessionmaker(session.get_bind()).begin() as other:
+            other.get(Effect, "row")
+            if message.content == "write":
+                orm.add(other, "repeated")
+
+    orm.deliver(handle, "read")
+    with pytest.raises(RuntimeError, match="outside the handler's transaction"):
+        orm.deliver(handle, "write")
+    assert orm.effects() == []

@@ -17,6 +17,20 @@ const RETURNING_MAY_READ = `RETURNING has_table_privilege('hub_outgoing', 'SELEC
   AND current_setting('transaction_isolation') <> 'serializable' AS readable`;
 const RELAY_CHECK_MS = 60_000;
 
+const OPTIONS: Record<keyof MessageOptions, true> = {
+  idempotencyKey: true,
+  orderingKey: true,
+  metadata: true,
+  priority: true,
+  delaySeconds: true,
+  deliverAt: true,
+  ttlSeconds: true,
+  expiresAt: true,
+  maxRetries: true,
+  keepReply: true,
+};
+const MAX_KEY_CHARS = { idempotencyKey: 255, orderingKey: 128 };
+
 let nextRelayCheck = 0;
 
 /** The outbox of an open transaction: one of a `Database`, or your own with Drizzle or a plain driver. */
@@ -40,6 +54,7 @@ export class Outgoing {
 
   /** Adds a message to a service. */
   send(target: string, type: string, content: unknown, options: MessageOptions = {}): Promise<void> {
+    checkOptions(options);
     return traceSend(target, () =>
       this.#insert(toInput(undefined, { target_service: target }, type, content, options)),
     );
@@ -47,6 +62,7 @@ export class Outgoing {
 
   /** Adds a message to a topic. */
   publish(topic: string, type: string, content: unknown, options: MessageOptions = {}): Promise<void> {
+    checkOptions(options);
     return traceSend(topic, () => this.#insert(toInput(undefined, { topic }, type, content, options)));
   }
 
@@ -76,4 +92,20 @@ export class Outgoing {
       if (error instanceof Error && "severity" in error) throw error;
     }
   }
+}
+
+/** The hub would refuse these only after the commit. */
+function checkOptions(options: MessageOptions): void {
+  const unknown = Object.keys(options).find((name) => !Object.hasOwn(OPTIONS, name));
+  if (unknown) throw new TypeError(`unknown option: ${unknown}`);
+
+  for (const [name, max] of Object.entries(MAX_KEY_CHARS)) {
+    const key: unknown = Reflect.get(options, name);
+    if (key === undefined || key === null) continue;
+    if (typeof key !== "string" || key === "" || [...key].length > max)
+      throw new TypeError(`${name} must be a string of 1 to ${max} characters`);
+  }
+
+  if (/\p{Control}/u.test(options.orderingKey ?? ""))
+    throw new TypeError("orderingKey must have no control characters");
 }

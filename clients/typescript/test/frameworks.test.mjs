@@ -115,3 +115,17 @@ test("the test hub throws a handler's own error", async () => {
   await hub.send("buggy", "job", null, { maxRetries: 0 });
   await assert.rejects(server.waitUntilIdle(), bug);
 });
+
+test("outgoing refuses options that the hub would refuse after the commit", async () => {
+  const database = new SQLiteDatabase(new Sqlite(":memory:"));
+  const send = (options) => database.transaction((db) => outgoing(db).send("a", "t", null, options));
+
+  for (const key of ["", "k".repeat(256), 7])
+    await assert.rejects(send({ idempotencyKey: key }), /idempotencyKey must/);
+  for (const key of ["", "k".repeat(129), 7, "a\nb"])
+    await assert.rejects(send({ orderingKey: key }), /orderingKey must/);
+  await assert.rejects(send({ orderingkey: "7" }), /unknown option/);
+
+  await send({ idempotencyKey: "🔑".repeat(255), orderingKey: "🔑".repeat(128) });
+  await send({ idempotencyKey: null, orderingKey: undefined });
+});

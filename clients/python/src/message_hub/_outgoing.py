@@ -2,29 +2,42 @@
 
 import inspect
 import logging
+import re
 import sqlite3
 import time
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from typing_extensions import Unpack
 
 from ._calls import MessageOptions, destination
 from ._database import timestamp_before
-from ._json import dumps
+from ._json import dumps, loads
 from ._scope import Scope, open_scopes
 from ._tracing import Inherited, inherited, producer_span
 
 logger = logging.getLogger("message_hub")
 
+
+class Entry(NamedTuple):
+    # As JSON.
+    message: str
+    ordering_key: str | None
+    context: Inherited
+
+
 # Runs a statement with `?` for each parameter, and returns its rows.
 Execute = Callable[[str, Sequence[Any]], Sequence[Any]]
-# Writes the JSON of a message to the table.
-Writer = Callable[[str, Inherited], None]
+# Writes a message to the table.
+Writer = Callable[[Entry], None]
 
 NO_TRANSACTION = "`outgoing` needs an open transaction"
+NOT_BEGUN = f"{NO_TRANSACTION}: call it after `begin` or your first write, and before the commit"
+
+_MAX_KEY_CHARS = {"idempotency_key": 255, "ordering_key": 128}
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 _RELAY_DELAY = timedelta(minutes=1)
 _next_relay_check = 0.0
@@ -52,11 +65,26 @@ class Outgoing:
         # The hub would refuse these only after the commit.
         if unknown := options.keys() - MessageOptions.__optional_keys__:
             raise TypeError(f"a message has no option {min(unknown)}")
-        if isinstance(options.get("ordering_key"), int) or isinstance(options.get("idempotency_key"), int):
-            raise TypeError("the key of a message must be a string")
+        _checked_key(options, "idempotency_key")
+        ordering_key = _checked_key(options, "ordering_key")
+        if ordering_key and _CONTROL_CHARACTER.search(ordering_key):
+            raise ValueError("ordering_key must have no control characters")
 
         with producer_span(destination([message])):
-            self._write(dumps(message | dict(sorted(options.items()))), inherited())
+            self._write(Entry(dumps(message | dict(sorted(options.items()))), ordering_key, inherited()))
+
+
+def _checked_key(options: MessageOptions, name: str) -> str | None:
+    """The key as the hub gets it: a `UUID` or an enum becomes a string."""
+    if (value := options.get(name)) is None:
+        return None
+
+    key = loads(dumps(value))
+    if not isinstance(key, str):
+        raise TypeError(f"{name} must be a string")
+    if not 1 <= len(key) <= _MAX_KEY_CHARS[name]:
+        raise ValueError(f"{name} must have 1 to {_MAX_KEY_CHARS[name]} characters")
+    return key
 
 
 def outgoing(transaction: object) -> Outgoing:
@@ -86,9 +114,9 @@ def unsupported(transaction: object) -> TypeError:
     return TypeError(f"`outgoing` takes a session or a blocking connection, not {type(transaction).__name__}")
 
 
-def insert(execute: Execute, message: str, context: Inherited) -> None:
+def insert(execute: Execute, entry: Entry) -> None:
     sql = "INSERT INTO hub_outgoing (message, traceparent, tracestate, correlation_id) VALUES (?, ?, ?, ?)"
-    execute(sql, (message, *context))
+    execute(sql, (entry.message, *entry.context))
     warn_without_relay(execute)
 
 
@@ -120,15 +148,15 @@ def _execute_in_scope(scope: Scope, sql: str, parameters: Sequence[Any]) -> Sequ
 
 
 def _execute_with_driver(connection: Any, sql: str, parameters: Sequence[Any]) -> Sequence[Any]:
-    is_autocommit = getattr(connection, "autocommit", None) is True
     if isinstance(connection, sqlite3.Connection):
-        is_autocommit |= connection.isolation_level is None
         is_idle = not connection.in_transaction
     else:
         is_idle = connection.info.transaction_status.name == "IDLE"
         sql = sql.replace("?", "%s")
-    if is_autocommit and is_idle:
-        raise RuntimeError(NO_TRANSACTION)
+
+    # The row would commit by itself, or begin a transaction that nobody may commit.
+    if is_idle:
+        raise RuntimeError(NOT_BEGUN)
 
     cursor = connection.execute(sql, parameters)
     return list(cursor) if cursor.description else []

@@ -1,11 +1,13 @@
 """Transactions of a session that only the end of their block commits."""
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from typing import Any, TypeVar
 
-from sqlalchemy import Connection, MetaData, event, text
+from sqlalchemy import Connection, Engine, MetaData, event, text
+from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, SessionTransaction, sessionmaker
 
 from .._adapter import DatabaseAdapter, refuse_transaction_end
@@ -13,10 +15,15 @@ from .._outcome import require_done
 from .._schema import require_supported
 from .._scope import NOT_COMMITTED
 from ._tables import metadata_for
+from ._write_guard import refusing_outside_writes
 
 T = TypeVar("T")
 SessionT = TypeVar("SessionT")
 SyncSessionT = TypeVar("SyncSessionT", bound=Session)
+
+_BEFORE_TABLE = re.compile(r"\b(FROM|INTO|UPDATE) (?=hub_)")
+# In `Session.info`: the schema of the SDK's records.
+_SCHEMA = f"{__name__}.schema"
 
 
 def sync_session(session: Any) -> Session:
@@ -24,7 +31,27 @@ def sync_session(session: Any) -> Session:
     return unwrapped
 
 
-def execute(connection: Connection, sql: str, parameters: Sequence[Any]) -> Sequence[Sequence[Any]]:
+def require_bind(session: Session) -> Engine | Connection:
+    try:
+        return session.get_bind()
+    except UnboundExecutionError:
+        raise ValueError(
+            "the session has no engine for the SDK's tables: pass `bind`, also beside `binds`"
+        ) from None
+
+
+def schema_of(connection: Connection) -> str | None:
+    """Where `schema_translate_map` puts the SDK's tables. SQLAlchemy does not apply it to textual SQL."""
+    return (connection.get_execution_options().get("schema_translate_map") or {}).get(None)
+
+
+def execute(
+    connection: Connection, schema: str | None, sql: str, parameters: Sequence[Any]
+) -> Sequence[Sequence[Any]]:
+    if schema:
+        quoted = connection.dialect.identifier_preparer.quote_schema(schema)
+        sql = _BEFORE_TABLE.sub(lambda match: f"{match[0]}{quoted}.", sql)
+
     first, *rest = sql.replace(":", r"\:").split("?")
     statement = first + "".join(f":p{index}{part}" for index, part in enumerate(rest))
     result = connection.execute(
@@ -43,15 +70,19 @@ class SessionAdapter(DatabaseAdapter[SessionT]):
     @cached_property
     def metadata(self) -> MetaData:
         """The SDK's tables, for Alembic's `target_metadata` or for `create_all`."""
-        return metadata_for(sync_session(self._sessions()).get_bind().dialect.name)
+        return metadata_for(require_bind(sync_session(self._sessions())).dialect.name)
 
     @contextmanager
     def begin(self) -> Iterator[SessionT]:
         # Without autobegin, the session refuses work after the block.
         outer = self._sessions(autobegin=False)
         with sync_session(outer) as session, session.begin() as transaction, ExitStack() as guards:
+            require_bind(session)
             connection = session.connection()
             _begin_in_driver(connection)
+
+            # A handler may switch to the schema of a tenant, but its record must stay in one table.
+            session.info[_SCHEMA] = schema_of(connection)
 
             guards.enter_context(_refusing_statements_that_end(connection))
             for target in (session, transaction, connection):
@@ -70,13 +101,16 @@ class SessionAdapter(DatabaseAdapter[SessionT]):
             self.execute(connection, "SELECT 1", ())
 
     def execute(self, connection: SessionT, sql: str, parameters: Sequence[Any]) -> Sequence[Sequence[Any]]:
-        return execute(sync_session(connection).connection(), sql, parameters)
+        session = sync_session(connection)
+        return execute(session.connection(), session.info.get(_SCHEMA), sql, parameters)
 
     def _call(self, function: Callable[[T, SessionT], object], argument: T, connection: SessionT) -> object:
-        result = function(argument, connection)
-        require_done(result)
-        # A new object in the reply gets its id here.
-        sync_session(connection).flush()
+        session = sync_session(connection)
+        with refusing_outside_writes(session):
+            result = function(argument, connection)
+            require_done(result)
+            # A new object in the reply gets its id here.
+            session.flush()
         return result
 
 

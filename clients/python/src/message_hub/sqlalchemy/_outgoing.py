@@ -1,5 +1,6 @@
 """Outgoing messages as objects of a session. They need no `await`, and follow its flushes and rollbacks."""
 
+import logging
 import weakref
 from contextvars import ContextVar
 from functools import partial
@@ -8,12 +9,15 @@ from typing import Any
 from sqlalchemy import Connection, event
 from sqlalchemy.orm import Session, registry
 
-from .._json import loads
-from .._outgoing import NO_TRANSACTION, Writer, insert, unsupported, warn_without_relay
+from .._outgoing import NO_TRANSACTION, NOT_BEGUN, Entry, Writer, insert, unsupported, warn_without_relay
 from .._tracing import Inherited
-from ._database import execute, refuse_autocommit, sync_session
+from ._database import execute, refuse_autocommit, require_bind, schema_of, sync_session
 from ._tables import metadata_for
 
+logger = logging.getLogger("message_hub")
+
+# In `Session.info`: the transaction with messages, until it commits or rolls back.
+_UNDECIDED = f"{__name__}.undecided"
 # In `Session.info`: the transaction from which a message was expunged.
 _EXPUNGED_FROM = f"{__name__}.expunged_from"
 
@@ -23,9 +27,10 @@ _last_session: ContextVar["weakref.ref[Session]"] = ContextVar("message_hub_last
 class _Row:
     id: int
 
-    def __init__(self, message: str, context: Inherited) -> None:
-        self.message = message
-        self.traceparent, self.tracestate, self.correlation_id = context
+    def __init__(self, entry: Entry) -> None:
+        self.message = entry.message
+        self.ordering_key = entry.ordering_key
+        self.traceparent, self.tracestate, self.correlation_id = entry.context
 
 
 # These columns are written in the same way in both dialects.
@@ -49,41 +54,56 @@ def writer(source: Any) -> Writer:
         raise unsupported(source)
     transaction = target.get_transaction()
 
-    def write(message: str, context: Inherited) -> None:
-        nonlocal transaction
-        # SQLAlchemy would begin another transaction, which nobody commits.
-        if transaction is not None and transaction is not target.get_transaction():
-            raise RuntimeError(NO_TRANSACTION)
+    def write(entry: Entry) -> None:
+        # After the last commit, SQLAlchemy would begin another transaction, which nobody commits.
+        if transaction is None or transaction is not target.get_transaction():
+            raise RuntimeError(NOT_BEGUN)
         # In a listener for `after_commit`, no flush would follow.
-        if transaction is not None and not transaction.is_active:
+        if not transaction.is_active:
             raise RuntimeError(NO_TRANSACTION)
 
         if isinstance(target, Connection):
             refuse_autocommit(target)
-            _refuse_overtaking(message)
-            insert(partial(execute, target), message, context)
+            _refuse_overtaking(entry.ordering_key)
+            insert(partial(execute, target, schema_of(target)), entry)
         else:
-            target.add(_Row(message, context))
+            target.add(_Row(entry))
+            target.info[_UNDECIDED] = transaction
             _last_session.set(weakref.ref(target))
-        transaction = target.get_transaction()
 
     if isinstance(target, Session) and __name__ not in target.info:
+        require_bind(target)
         target.info[__name__] = True
         event.listen(target, "after_flush", _after_flush)
         event.listen(target, "pending_to_transient", _on_expunge)
         event.listen(target, "before_commit", _before_commit)
+        event.listen(target, "after_commit", _on_decision)
+        event.listen(target, "after_rollback", _on_decision)
+        event.listen(target, "after_transaction_end", _on_end)
     return write
 
 
-def _refuse_overtaking(message: str) -> None:
+def _refuse_overtaking(key: str | None) -> None:
     """A connection inserts at once, but a session only with its next flush."""
     reference = _last_session.get(None)
     session = reference() if reference else None
-    if session is None or (key := loads(message).get("ordering_key")) is None:
+    if session is None or key is None:
         return
 
-    if any(isinstance(row, _Row) and loads(row.message).get("ordering_key") == key for row in session.new):
+    if any(isinstance(row, _Row) and row.ordering_key == key for row in session.new):
         raise RuntimeError("a session has an earlier message with this ordering key: flush it first")
+
+
+def _on_decision(session: Session) -> None:
+    if not session.in_nested_transaction():
+        session.info.pop(_UNDECIDED, None)
+
+
+def _on_end(session: Session, transaction: object) -> None:
+    # An exception would replace the one for which the application may be closing the session.
+    if session.info.get(_UNDECIDED) is transaction:
+        del session.info[_UNDECIDED]
+        logger.warning("a session was closed without a commit, so its outgoing messages are not sent")
 
 
 def _on_expunge(session: Session, instance: object) -> None:
@@ -102,12 +122,13 @@ def _after_flush(session: Session, _context: object) -> None:
     if not rows:
         return
     connection = session.connection()
+    run = partial(execute, connection, schema_of(connection))
 
     # A flush may insert a message before it waits for the lock of a row that it changes. With a new id, the
     # messages about that row have the order of its changes.
     if connection.dialect.name == "postgresql" and (session.dirty or session.deleted):
         for row in rows:
-            if loads(row.message).get("ordering_key") is not None:
-                execute(connection, "UPDATE hub_outgoing SET id = DEFAULT WHERE id = ?", [row.id])
+            if row.ordering_key is not None:
+                run("UPDATE hub_outgoing SET id = DEFAULT WHERE id = ?", [row.id])
 
-    warn_without_relay(partial(execute, connection))
+    warn_without_relay(run)
