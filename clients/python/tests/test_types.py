@@ -6,11 +6,13 @@ import asyncio
 from dataclasses import dataclass
 from datetime import date
 from enum import Enum
+from typing import Any
 
 import pytest
-from pydantic import BaseModel, Field, field_validator
+from pydantic import BaseModel, Field, SecretBytes, SecretStr, field_serializer, field_validator
 
 from message_hub import Message, Receiver, Reject, ReplyError
+from message_hub._json import dumps
 from message_hub.testing import deliver
 
 
@@ -99,3 +101,37 @@ def test_a_request_validates_its_reply(hub_server):
     assert hub.request("shop", "sync", PURCHASE, reply_type=Receipt) == Receipt(Item.SWORD, 2026)
     with pytest.raises(ReplyError, match=r"delivered, but its reply is invalid: boughtOn \(missing\)"):
         hub.request("shop", "sync", PURCHASE, reply_type=Purchase)
+
+
+class Login(BaseModel, frozen=True):
+    password: SecretStr
+
+
+class Box(BaseModel):
+    value: Any
+
+
+@pytest.mark.parametrize(
+    "model",
+    [Login(password="key"), Box(value={"keys": [SecretBytes(b"key")]}), Box(value={Login(password="key")})],
+)
+def test_a_secret_is_not_sent_as_its_mask(model):
+    with pytest.raises(TypeError, match="sent masked"):
+        dumps(model)
+
+
+def test_a_model_can_reveal_or_exclude_its_secrets():
+    class Revealing(Login, frozen=True):
+        pin: SecretStr = Field(exclude=True)
+
+        @field_serializer("password", when_used="json")
+        def reveal(self, secret):
+            return secret.get_secret_value()
+
+    assert dumps(Revealing(password="key", pin="7")) == '{"password":"key"}'
+    assert dumps(Box(value="**********")) == '{"value":"**********"}'
+
+
+def test_a_model_does_not_send_nan_as_null():
+    with pytest.raises(ValueError, match="JSON"):
+        dumps(Box(value=float("nan")))

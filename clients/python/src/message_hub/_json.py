@@ -2,6 +2,9 @@
 
 import inspect
 import json
+import math
+from collections import deque
+from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import fields, is_dataclass
 from datetime import date
@@ -11,6 +14,8 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
+
+_SECRET_MASK = "**********"
 
 
 class NotAwaitedError(TypeError):
@@ -53,9 +58,45 @@ def _encode(value: object) -> object:
     if isinstance(value, Enum):
         return value.value
     if serializer := getattr(type(value), "__pydantic_serializer__", None):
-        return serializer.to_python(value, mode="json", by_alias=True)
+        return _encode_model(value, serializer)
     if is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in fields(value)}
 
     refuse_unfinished(value)
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+
+
+def _encode_model(model: object, serializer: Any) -> object:
+    """Refuses what Pydantic replaces in JSON: a secret with its mask, and NaN with null."""
+    encoded = serializer.to_python(model, mode="json", by_alias=True)
+    sent = list(_leaves(encoded))
+    try:
+        meant = list(_leaves(serializer.to_python(model, warnings=False)))
+    except (TypeError, ValueError):
+        # A set of models has only a JSON form.
+        meant = []
+
+    # A subclass of `Secret` can have its own mask. An empty secret has none.
+    masks = {_SECRET_MASK, *(str(leaf) for leaf in meant if hasattr(leaf, "get_secret_value"))} - {""}
+    texts = [leaf for leaf in meant if isinstance(leaf, str)]
+    if any(sent.count(mask) > texts.count(mask) for mask in masks):
+        raise TypeError(
+            f"a secret in {type(model).__name__} would be sent masked:"
+            " exclude its field, or reveal it with a `field_serializer`"
+        )
+
+    has_nan = any(isinstance(leaf, float) and not math.isfinite(leaf) for leaf in meant)
+    if has_nan and sent.count(None) > sum(leaf is None for leaf in meant):
+        raise ValueError(f"{type(model).__name__} has a NaN or an infinity, which JSON does not have")
+    return encoded
+
+
+def _leaves(value: object) -> Iterator[object]:
+    if isinstance(value, dict):
+        value = [*value.keys(), *value.values()]
+
+    if isinstance(value, list | tuple | set | frozenset | deque):
+        for item in value:
+            yield from _leaves(item)
+    else:
+        yield value
