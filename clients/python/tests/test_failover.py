@@ -66,3 +66,11 @@ def test_addresses_and_tokens_work_as_people_paste_them():
     config = Config.load('"hub-1:8200/, https://user:password@hub-2/api/v1"\r\n', "'Bearer abc'\n", 1, None)
     assert config.urls == ["http://hub-1:8200", "https://hub-2"]
     assert config.authorization() == {"Authorization": "Bearer abc"}
+
+
+@pytest.mark.parametrize("path", ["/services/a/test", "/cluster/transfer-leader"])
+def test_a_call_whose_key_the_hub_does_not_remember_is_not_repeated_once_it_may_have_taken_effect(path):
+    failover = Failover(Config.load("a,b", "token", 600, None), Call("POST", path, {}))
+    assert failover.on_response(problem(503)) == 0
+    with pytest.raises(UnknownOutcomeError):
+        failover.on_response(problem(504))

@@ -119,6 +119,7 @@ export class Transport {
       if (outcome.retryAfterMs === undefined || signal?.aborted) break;
       retryAfterMs = Math.max(retryAfterMs, outcome.retryAfterMs);
       node = this.#preferred = (node + 1) % nodes;
+      if (mayHaveSucceeded && !isIdempotent(target, call.body)) break;
 
       let delayMs = 0;
       if (attempts % nodes === 0) {
@@ -166,6 +167,13 @@ export class Transport {
     }
     return attempt(request, timeoutMs, signal);
   }
+}
+
+/** The hub remembers no key for a test message, or for a transfer to whichever node. */
+function isIdempotent(target: string, body: unknown): boolean {
+  const [route = ""] = target.split("?");
+  if (route === "/cluster/transfer-leader") return typeof (body as { to?: unknown } | null)?.to === "number";
+  return !/^\/services\/[^/]+\/test$/.test(route);
 }
 
 /** Refuses a value whose text is the same for every call. */

@@ -80,3 +80,13 @@ test("a long wait consists of calls that a proxy does not cut", async (t) => {
   const hub = await client(t, [({ url }, response) => response.end(JSON.stringify({ url }))]);
   assert.match((await hub.waitForSaga("id", { timeoutMs: 3_600_000 })).url, /wait=25$/);
 });
+
+test("a call whose key the hub does not remember is not repeated once it may have taken effect", async (t) => {
+  for (const target of ["/services/a/test", "/cluster/transfer-leader"]) {
+    const last = t.mock.fn(problem(401));
+    const hub = await client(t, [problem(503), problem(504), last]);
+
+    await assert.rejects(hub.call("POST", target), { name: "UnknownOutcomeError" });
+    assert.equal(last.mock.callCount(), 0);
+  }
+});

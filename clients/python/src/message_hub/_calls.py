@@ -1,6 +1,7 @@
 """The calls of the REST API as values, and what their responses mean. No I/O."""
 
 import math
+import re
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -84,6 +85,14 @@ class Call:
     timeout: float | None = None
     # The service or topic in the name of the producer span. A call without one has no span.
     destination: str | None = None
+
+    @property
+    def is_idempotent(self) -> bool:
+        """The hub remembers no key for a test message, or for a transfer to whichever node."""
+        route = self.path.partition("?")[0]
+        if route == "/cluster/transfer-leader":
+            return isinstance(self.body, Mapping) and self.body.get("to") is not None
+        return not re.fullmatch("/services/[^/]+/test", route)
 
 
 def path(*segments: str) -> str:

@@ -125,6 +125,9 @@ class Failover:
         nodes = len(self._config.urls)
         self._failures += 1
         self.node = self._config.preferred = (self.node + 1) % nodes
+        if self._may_have_succeeded and not self._call.is_idempotent:
+            raise self._error()
+
         delay = 0.0
         if self._failures % nodes == 0:
             delay = max(self._retry_after, self._backoff * random.uniform(0.5, 1))
