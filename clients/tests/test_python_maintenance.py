@@ -9,6 +9,7 @@ import pytest
 from fastapi import FastAPI
 
 from message_hub import Hub, NotAcceptedError, Participant, Receiver, _maintenance, _pruning
+from message_hub._errors import TRANSACTION_FORGOTTEN
 from message_hub.fastapi import consume, mount
 from orms import ORMS, SyncAlchemy, in_loop, on_both, on_postgres, query
 from support import SECRET, pull_service, until
@@ -118,3 +119,52 @@ def test_pruning_keeps_the_steps_of_an_open_saga_that_another_service_has_starte
 
     prune(server, orm, "hub_saga_step", worker, "transactions")
     assert query(orm.url, "SELECT saga_id FROM hub_saga_step") == [running]
+
+
+@on_both
+def test_pruning_keeps_the_outbox_record_of_a_message_that_is_still_held(server, orm, monkeypatch):
+    monkeypatch.setattr(_pruning, "RETENTION", timedelta(hours=1))
+    sender, mail = pull_service(server), pull_service(server).service
+    outbox = sender.outbox()
+    for _ in range(3):
+        outbox.send(mail, "note", None)
+    held, old, recent = outbox.hold()
+    for message_id in (old, recent):
+        sender.call("POST", f"/messages/{message_id}/discard")
+
+    for message_id in (held, old, str(uuid.uuid4())):
+        insert_old(orm, "hub_outbox", message_id=message_id)
+    query(orm.url, f"INSERT INTO hub_outbox (message_id) VALUES ('{recent}')")
+    records = partial(query, orm.url, "SELECT message_id FROM hub_outbox")
+
+    prune(server, orm, "hub_outbox", sender.service, "messages:read", token_service="another")
+    assert len(records()) == 4
+
+    prune(server, orm, "hub_outbox", sender.service, "messages:read")
+    assert set(records()) == {held, recent}
+
+
+@on_both
+def test_pruning_deletes_only_the_settled_branches_of_a_forgotten_transaction(hub, orm):
+    def get(path):
+        # A real hub takes too long to forget.
+        if path == "/transactions/forgotten/outcome":
+            raise NotAcceptedError("gone", {"status": 410, "code": TRANSACTION_FORGOTTEN})
+        return hub.call("GET", path)
+
+    known, unknown = hub.call("POST", "/transactions", {})["id"], "00000000-0025-8815-92e1-0d3c4fef07c8"
+    hub.call("POST", f"/transactions/{known}/commit")
+    insert = partial(insert_old, orm, "hub_branch", epoch=1, deadline="2020", metadata="[{},{}]")
+    insert(tx_id=known, branch_id="known", state="committed")
+    insert(tx_id=unknown, branch_id="unknown", state="committed")
+    insert(tx_id="forgotten", branch_id="recent", state="committed", updated_at="2999-01-01")
+    for state in ("prepared", "committed", "aborted"):
+        insert(tx_id="forgotten", branch_id=state, state=state)
+
+    _pruning.Pruner(hub.service, get, orm.database._execute).prune("hub_branch")
+    assert set(query(orm.url, "SELECT branch_id FROM hub_branch")) == {
+        "known",
+        "unknown",
+        "recent",
+        "prepared",
+    }
