@@ -165,19 +165,3 @@ def test_a_batch_is_accepted_whole_and_once_or_not_at_all(hub):
     assert hub.send_batch(batch, idempotency_key="same") == ids
     assert [hub.call("GET", f"/messages/{one}")["content"] for one in ids] == [0, 1, 2]
     assert len(hub.call("GET", "/messages")["items"]) == 3
-
-
-def test_an_outbox_without_a_database_leaves_the_decision_to_the_senders_check_back(hub, hub_server):
-    sender = hub_server.client("pushed")
-    sender.register("http://127.0.0.1:1")
-    with sender.outbox() as outbox:
-        outbox.send("shop", "t", 1)
-        outbox.hold()
-
-    async def send():
-        async with AsyncHub("pushed") as sender, sender.outbox() as outbox:
-            outbox.send("shop", "t", 2)
-            await outbox.hold()
-
-    asyncio.run(send())
-    assert [message["status"] for message in hub.call("GET", "/messages")["items"]] == ["held"] * 2

@@ -114,23 +114,20 @@ export class Outbox extends Batch {
   }
 
   /**
-   * Whether the sender is known to have a URL for check-backs. Warns if it has none. A token that may not read
-   * the registration leaves that open.
+   * Warns if no check-back can arrive. A token that may not read the registration leaves that open.
    * @internal
    */
-  async checkSender(): Promise<boolean> {
-    const urls = await this.transport
+  async checkSender(): Promise<void> {
+    const hasNoUrl = await this.transport
       .run<Schemas["ServiceView"]>("GET", path("services", this.sender), { timeoutMs: 3000 })
       .then(
-        ({ instances }) => instances.length,
-        (error: unknown) => (hasCode(error, codes.noService) ? 0 : undefined),
+        ({ instances }) => instances.length === 0,
+        (error: unknown) => hasCode(error, codes.noService),
       );
-
-    if (urls === 0)
+    if (hasNoUrl)
       this.transport.logger.warn(
         `${this.sender} has no registered URL: after a crash, its messages stay held unless it consumes with new Receiver({ database })`,
       );
-    return Boolean(urls);
   }
 
   /** @internal */
@@ -142,9 +139,9 @@ export class Outbox extends Batch {
   }
 
   /** @internal */
-  async confirmIfCommitted(senderHasUrl: boolean): Promise<void> {
+  async confirmIfCommitted(): Promise<void> {
     const [id] = this.#ids;
-    if (id && (await mayConfirm(id, this.sender, senderHasUrl, this.transport.logger))) await this.confirm();
+    if (id && (await mayConfirm(id, this.sender, this.transport.logger))) await this.confirm();
   }
 
   /** @internal */

@@ -15,23 +15,15 @@ export function trackDatabase(database: Database<unknown>): void {
   databases = [...databases.filter((reference) => reference.deref()), new WeakRef(database)];
 }
 
-/** Without a database, the check-back knows best. If none may come, only the application's word is left. */
-export async function mayConfirm(
-  messageId: string,
-  sender: string,
-  hasUrl: boolean,
-  logger: Logger,
-): Promise<boolean> {
+/** Without any database, only the application's word is left. */
+export async function mayConfirm(messageId: string, sender: string, logger: Logger): Promise<boolean> {
   const open = databases.flatMap((reference) => reference.deref() ?? []);
   if (open.length === 0) {
-    const result = hasUrl
-      ? "its messages wait for the hub's check-back"
-      : "it confirms unless the callback throws";
     warnOnce(
       logger,
-      `${sender} has no \`database\`, so its outbox cannot see whether you have committed: ${result}`,
+      `${sender} has no \`database\`, so its outbox cannot see whether you have committed: create one, or let the error of a failed commit leave the callback`,
     );
-    return !hasUrl;
+    return true;
   }
 
   let cause = "hub_outbox has no committed row for it";

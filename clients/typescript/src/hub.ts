@@ -40,7 +40,7 @@ export class Hub {
   readonly service: string;
   readonly #transport: Transport;
   #heartbeats: AbortController | undefined;
-  #hasUrl: Promise<boolean> | undefined;
+  #senderCheck: Promise<void> | undefined;
 
   constructor({ service, ...options }: ClientOptions) {
     if (!service) throw new TypeError('name your service: new Hub({ service: "shop" })');
@@ -127,7 +127,7 @@ export class Hub {
 
   /** Pulls this service's messages and runs their handlers. Resolves after the shutdown. */
   async consume(receiver: Receiver, options: ConsumeOptions = {}): Promise<void> {
-    if (receiver.database) this.#hasUrl ??= Promise.resolve(false);
+    if (receiver.database) this.#senderCheck ??= Promise.resolve();
     await new Consumer(this.#transport, this.service, receiver, options).run();
   }
 
@@ -137,16 +137,14 @@ export class Hub {
     // After an error, the commit may still have happened. Only the check-back can tell.
     const result = await work(outbox);
     outbox.requireHeld();
-
-    const hasUrl = (await this.#hasUrl) ?? false;
-    await Scope.afterEnclosing(() => outbox.confirmIfCommitted(hasUrl));
+    await Scope.afterEnclosing(() => outbox.confirmIfCommitted());
     return result;
   }
 
   /** @internal */
   async openOutbox(): Promise<Outbox> {
     const outbox = new Outbox(this.service, this.#transport);
-    await (this.#hasUrl ??= outbox.checkSender());
+    await (this.#senderCheck ??= outbox.checkSender());
     return outbox;
   }
 

@@ -8,7 +8,7 @@ from typing import Any, TypeVar, overload
 from typing_extensions import Self, Unpack
 
 from . import _calls
-from ._batches import AsyncOutbox, SenderCheck, Transaction
+from ._batches import AsyncOutbox, Transaction
 from ._calls import Call, MessageOptions, ReplyWait, ServiceSettings
 from ._config import Config, Token
 from ._consumer import Consumer
@@ -37,7 +37,7 @@ class AsyncHub:
         self._config = Config.load(url, token, timeout, ca_file)
         self._transport = AsyncTransport(self._config)
         self._heartbeats = Heartbeats(self._config)
-        self._sender_check = SenderCheck()
+        self._is_sender_checked = False
 
     async def send(
         self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]
@@ -147,13 +147,14 @@ class AsyncHub:
         stop: asyncio.Event | None = None,
     ) -> None:
         """Like `Hub.consume`. Cancelling its task shuts it down in the same way."""
-        self._sender_check.is_done |= receiver._database is not None
+        self._is_sender_checked |= receiver._database is not None
         consumer = Consumer(self._config, self.service, receiver, concurrency, lease_seconds)
         await consumer.run(stop, shutdown_timeout)
 
     def outbox(self) -> AsyncOutbox:
         """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
-        return AsyncOutbox(self.service, self._transport, self._sender_check)
+        is_first, self._is_sender_checked = not self._is_sender_checked, True
+        return AsyncOutbox(self.service, self._transport, check_sender=is_first)
 
     @asynccontextmanager
     async def transaction(

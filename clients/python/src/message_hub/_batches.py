@@ -4,7 +4,6 @@ import asyncio
 import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from typing_extensions import Self, Unpack
@@ -82,33 +81,16 @@ class Transaction(_Batch):
         return Call("POST", "/transactions?mode=one_shot", body, key or _calls.new_key(), wait=10)
 
 
-@dataclass
-class SenderCheck:
-    """What the first outbox of a client has read from its registration."""
-
-    is_done: bool = False
-    has_url: bool = False
-
-
 class _HeldBatch(_Batch):
-    def __init__(self, sender: str, sender_check: SenderCheck) -> None:
-        super().__init__(sender)
-        self._sender_check = sender_check
-        self._ids: Sequence[str] = ()
+    _ids: Sequence[str] = ()
 
     def _sender_call(self) -> Call:
         return Call("GET", _calls.path("services", self._sender), timeout=3)
 
     def _on_sender(self, result: ServiceView | HubError) -> None:
         """Warns if no check-back can arrive. A token that may not read the registration leaves that open."""
-        if isinstance(result, HubError):
-            has_no_url = result.code == NO_SERVICE
-        else:
-            has_no_url = not result["instances"]
-            self._sender_check.has_url = not has_no_url
-
-        was_done, self._sender_check.is_done = self._sender_check.is_done, True
-        if has_no_url and not was_done:
+        has_no_url = result.code == NO_SERVICE if isinstance(result, HubError) else not result["instances"]
+        if has_no_url:
             logger.warning(
                 "%s has no registered URL: after a crash, its messages stay held"
                 " unless it consumes with Receiver(database=...)",
@@ -171,9 +153,10 @@ class _HeldBatch(_Batch):
 class Outbox(_HeldBatch):
     """Messages that are delivered if, and only if, a local transaction commits."""
 
-    def __init__(self, sender: str, run: Callable[[Call], Any], sender_check: SenderCheck) -> None:
-        super().__init__(sender, sender_check)
+    def __init__(self, sender: str, run: Callable[[Call], Any], check_sender: bool) -> None:
+        super().__init__(sender)
         self._run = run
+        self._check_sender = check_sender
 
     def hold(self) -> list[str]:
         """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
@@ -195,14 +178,14 @@ class Outbox(_HeldBatch):
             self._confirm_if_committed()
 
     def _warn_without_check_backs(self) -> None:
-        if not self._sender_check.is_done:
+        if self._check_sender:
             try:
                 self._on_sender(self._run(self._sender_call()))
             except HubError as error:
                 self._on_sender(error)
 
     def _confirm_if_committed(self) -> None:
-        if may_confirm(self._ids[0], self._sender_check.has_url):
+        if may_confirm(self._ids[0]):
             self._confirm()
 
     def _confirm(self) -> None:
@@ -216,9 +199,10 @@ class Outbox(_HeldBatch):
 class AsyncOutbox(_HeldBatch):
     """`Outbox` for `AsyncHub`."""
 
-    def __init__(self, sender: str, transport: AsyncTransport, sender_check: SenderCheck) -> None:
-        super().__init__(sender, sender_check)
+    def __init__(self, sender: str, transport: AsyncTransport, check_sender: bool) -> None:
+        super().__init__(sender)
         self._transport = transport
+        self._check_sender = check_sender
 
     async def hold(self) -> list[str]:
         """Has the hub hold the messages. Insert their ids into `hub_outbox`, and then commit."""
@@ -228,7 +212,7 @@ class AsyncOutbox(_HeldBatch):
         return list(self._ids)
 
     async def __aenter__(self) -> Self:
-        if not self._sender_check.is_done:
+        if self._check_sender:
             try:
                 self._on_sender(await self._transport.run(self._sender_call()))
             except HubError as error:
@@ -236,13 +220,9 @@ class AsyncOutbox(_HeldBatch):
         return self
 
     async def __aexit__(self, error_type: object, *_: object) -> None:
-        if not self._close(error_type):
-            return
-
         loop = asyncio.get_running_loop()
-        if not await in_thread(lambda: may_confirm(self._ids[0], self._sender_check.has_url, loop)):
+        if not self._close(error_type) or not await in_thread(lambda: may_confirm(self._ids[0], loop)):
             return
-
         try:
             for call in self._confirm_calls():
                 await self._transport.run(call)

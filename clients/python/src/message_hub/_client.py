@@ -9,7 +9,7 @@ from typing import Any, TypeVar, overload
 from typing_extensions import Self, Unpack
 
 from . import _calls
-from ._batches import Outbox, SenderCheck, Transaction
+from ._batches import Outbox, Transaction
 from ._calls import Call, MessageOptions, ReplyWait, ServiceSettings
 from ._config import Config, Token
 from ._consumer import Consumer
@@ -42,7 +42,7 @@ class Hub:
         self._config = Config.load(url, token, timeout, ca_file)
         self._transport = Transport(self._config)
         self._heartbeats = Heartbeats(self._config)
-        self._sender_check = SenderCheck()
+        self._is_sender_checked = False
 
     def send(self, target: str, message_type: str, content: object, **options: Unpack[MessageOptions]) -> str:
         """Sends a message to a service. Returns its id once it is durable."""
@@ -154,13 +154,14 @@ class Hub:
         Without `stop`, it ends on SIGTERM or Ctrl-C. Running handlers then get `shutdown_timeout` seconds,
         and the messages of those that need longer go back to the hub.
         """
-        self._sender_check.is_done |= receiver._database is not None
+        self._is_sender_checked |= receiver._database is not None
         consumer = Consumer(self._config, self.service, receiver, concurrency, lease_seconds)
         asyncio.run(consumer.run(stop, shutdown_timeout))
 
     def outbox(self) -> Outbox:
         """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
-        return Outbox(self.service, self._transport.run, self._sender_check)
+        is_first, self._is_sender_checked = not self._is_sender_checked, True
+        return Outbox(self.service, self._transport.run, check_sender=is_first)
 
     @contextmanager
     def transaction(

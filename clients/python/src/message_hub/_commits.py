@@ -20,15 +20,14 @@ _READ_SECONDS = 3
 databases: WeakSet["Database[Any]"] = WeakSet()
 
 
-def may_confirm(message_id: str, sender_has_url: bool, loop: asyncio.AbstractEventLoop | None = None) -> bool:
-    """Without a database, the check-back knows best. If none may come, the application's word is left."""
+def may_confirm(message_id: str, loop: asyncio.AbstractEventLoop | None = None) -> bool:
+    """Without any database, only the application's word is left."""
     if not databases:
-        result = "leaves that to the check-back" if sender_has_url else "confirms unless the block raises"
         warn_once(
             "this process has no `database`, so `hub.outbox()` cannot see whether you have committed:"
-            f" it {result}"
+            " create one, or let the error of a failed commit leave the block"
         )
-        return not sender_has_url
+        return True
 
     reads = [
         database._submit(partial(database._has_committed, message_id), loop)

@@ -45,7 +45,7 @@ def consume(
 ) -> None:
     """Pulls the messages of the receiver's `hub` while the application runs. See `Hub.consume`."""
     hub = receiver._require_hub()
-    hub._sender_check.is_done |= receiver._database is not None
+    hub._is_sender_checked |= receiver._database is not None
     create_consumer = partial(Consumer, hub._config, hub.service, receiver, concurrency, lease_seconds)
 
     async def run(consumer: Consumer, stop: asyncio.Event) -> None:

@@ -47,7 +47,9 @@ class AsyncSQLAlchemyDatabase(AsyncDatabase[SessionT]):
         """Like `Database.outbox`."""
         if not isinstance(hub, AsyncHub):
             raise TypeError("an async database needs an AsyncHub")
-        outbox = Outbox(hub.service, lambda call: await_only(hub._transport.run(call)), hub._sender_check)
+        outbox = Outbox(
+            hub.service, lambda call: await_only(hub._transport.run(call)), hub.outbox()._check_sender
+        )
         return _GreenletBlock(self._blocking._with_outbox(outbox))
 
     def once(
