@@ -2,6 +2,7 @@
 
 pub mod copy;
 mod fair_queue;
+mod freeze;
 mod listing;
 pub mod memory;
 pub mod outgoing;

@@ -20,6 +20,7 @@ use super::session::Isolation;
 use super::signals::UnusedClaim;
 use super::tables::messages;
 use super::{clock_offset, row, saga_fence};
+use crate::freeze::FreezeDetector;
 
 pub(super) static CLAIM: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim.sql"), claimed_columns = claimed_columns()));
@@ -61,6 +62,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct LeaseScanner {
     state: Mutex<ScanState>,
+    pub(super) freezes: FreezeDetector,
 }
 
 #[derive(Default)]
@@ -88,6 +90,7 @@ impl LeaseScanner {
     fn resume(&self) -> bool {
         let mut state = self.state.lock();
         state.paused_since = None;
+        state.are_leases_extended &= !self.freezes.take_freeze();
         !state.are_leases_extended
     }
 

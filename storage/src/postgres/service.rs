@@ -63,6 +63,7 @@ impl Service {
             tokio::join!(
                 poll_backlogs(&inner),
                 poll_due(&inner),
+                inner.lease_scanner.freezes.run(),
                 promoter::run(&inner, promotion_requests),
                 run_maintenance(&inner),
                 release_unused_claims(&inner),

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::apply::{Effects, Grant};
 use super::command::{Command, Item};
 use crate::fair_queue::SharedFairQueue;
+use crate::freeze::FreezeDetector;
 
 /// The link between the stamper (before an entry is proposed), the state machine (when it is applied) and the queue.
 pub struct Feed {
@@ -28,6 +29,7 @@ pub struct Feed {
     unused_ready: Notify,
     listener: OnceLock<Arc<dyn StoreListener>>,
     formats: OnceLock<Arc<dyn Fn() -> Formats + Send + Sync>>,
+    pub(super) freezes: FreezeDetector,
 }
 
 /// A message that this process stamped with its own claim. The reservation exists until the entry is applied or certainly
@@ -125,6 +127,7 @@ impl Feed {
             unused_ready: Notify::new(),
             listener: OnceLock::new(),
             formats: OnceLock::new(),
+            freezes: FreezeDetector::default(),
         })
     }
 
@@ -372,9 +375,10 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
 
 /// Stamps inserts on the leader: a claim for messages that get a free slot, or else their virtual time.
 impl Stamper<Command> for Feed {
-    /// Nobody could extend a lease while there was no leader.
+    /// Nobody could extend a lease while there was no leader, or a frozen one.
     fn first_command(&self, term: u64) -> Option<Submitted<Command>> {
-        if self.state.lock().extended_term >= term || self.formats.get()?() < Formats::V0_4 {
+        let was_away = self.freezes.take_freeze() || self.state.lock().extended_term < term;
+        if !was_away || self.formats.get()?() < Formats::V0_4 {
             return None;
         }
 

@@ -1,7 +1,8 @@
-//! All nodes die during a long job whose caller waits for the reply, and stay away for longer than its lease.
+//! All nodes die or freeze during a long job, and stay away for longer than its lease.
 
 use std::time::Duration;
 
+use anyhow::Context;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
 use hub_chaos_tests::{scenario, wait};
@@ -22,6 +23,43 @@ fn a_lease_and_its_reply_survive_all_nodes_on_all_three_servers() -> anyhow::Res
         let backends = Backends::find(ServerSet::Everything).await?;
         long_job(Cluster::start_with(dir, 3, &[], &backends.environment()).await?).await
     })
+}
+
+#[test]
+fn a_lease_survives_the_freeze_of_a_lone_node() -> anyhow::Result<()> {
+    scenario::run_concurrently("lease-freeze", async |dir| {
+        frozen_job(Cluster::start(dir, 1, &[]).await?).await
+    })
+}
+
+#[test]
+fn a_lease_survives_the_freeze_of_a_lone_node_with_postgres() -> anyhow::Result<()> {
+    scenario::run_concurrently("lease-freeze-postgres", async |dir| {
+        let backends = Backends::find(ServerSet::Postgres).await?;
+        frozen_job(Cluster::start_with(dir, 1, &[], &backends.environment()).await?).await
+    })
+}
+
+async fn frozen_job(cluster: Cluster) -> anyhow::Result<()> {
+    let api = Api::new(&cluster)?;
+    let node = cluster.nodes.first().context("a node")?;
+    api.register_pull("worker").await?;
+    api.post("/messages", &json!({ "target_service": "worker", "message_type": "job", "content": 1 }))
+        .await?;
+
+    // Only an expiry shows that the grace period after the start is over.
+    let receive = async || Ok(api.receive("worker", 1).await?.pop());
+    wait::until("the job arrives", READY_TIMEOUT, receive).await?;
+    let receive = async || Ok(api.receive("worker", LEASE.as_secs().try_into()?).await?.pop());
+    wait::until("its first lease expires", READY_TIMEOUT, receive).await?;
+
+    node.freeze().await?;
+    tokio::time::sleep(LEASE + Duration::from_secs(1)).await;
+    node.thaw()?;
+
+    let other = api.post("/services/worker/receive", &json!({ "wait_seconds": 2 })).await?;
+    anyhow::ensure!(other.body["messages"] == json!([]), "the job was handed out again");
+    Ok(())
 }
 
 async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {

@@ -50,6 +50,7 @@ impl StoreService {
             release_unused_claims(&inner, &stop),
             measure_queues(&inner, &stop),
             shrink(&inner, &stop),
+            stop.run_until_cancelled(inner.ports.feed.freezes.run()),
             scrub::run(&inner, &stop)
         );
         release(&inner, inner.ports.feed.take_unused(), SHUTDOWN_RELEASE_TIMEOUT).await;
