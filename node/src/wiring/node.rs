@@ -143,6 +143,8 @@ impl Node {
         start_reconciler(&context, &transport, &groups, &identity);
         startup.report_waiting("waiting until a majority of the nodes that form the cluster votes");
         quorum::wait_at_start(&context, &groups, &identity).await;
+        startup.report_waiting("waiting for the state of the cluster from its leader");
+        wait_for_own_admission(groups.state.clone(), endpoints.node_id).await;
 
         let fenced = fence::watch(&context, &transport, &groups, &identity);
         let cache = cache::start(&context, &identity, &peers)?;
@@ -293,6 +295,12 @@ fn endpoints(identity: &Identity, advertised: &AdvertisedAddrs) -> Endpoints {
         rest_url: advertised.rest_url.clone(),
         raft_addr: advertised.raft_addr.clone(),
     }
+}
+
+/// A new node must not serve from an empty state: it would accept revoked tokens, and apply no access rule.
+async fn wait_for_own_admission(mut state: watch::Receiver<State>, node: NodeId) {
+    // The channel closes only if the control group has failed, and that stops the node.
+    let _closed = state.wait_for(|state| state.last_node >= node).await;
 }
 
 async fn shut_down(transport: Transport) {

@@ -1,8 +1,10 @@
-//! Access rules and revocations hold on a node that takes messages without a quorum.
+//! Access rules and revocations hold on a node that takes messages without a quorum, and on one that has just joined.
 
+use anyhow::Context;
 use hub_chaos_tests::client::Client;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
-use hub_chaos_tests::{scenario, wait};
+use hub_chaos_tests::node::Node;
+use hub_chaos_tests::{scenario, shim, wait};
 use hub_test_servers::{Kind, Server};
 use hyper::Method;
 use serde_json::json;
@@ -39,6 +41,27 @@ fn rules_and_revocations_hold_on_every_node_without_a_quorum_and_after_a_kill() 
         cluster.kill(survivor).await?;
         cluster.restart(survivor).await?;
         only_shop_sends(&cluster, survivor, &callers).await
+    })
+}
+
+#[test]
+fn a_new_node_refuses_a_revoked_token_from_its_first_response() -> anyhow::Result<()> {
+    scenario::run_concurrently("access-join", async |dir| {
+        let library = shim::compile(dir.path())?;
+        let leaked = Client::new("leaked")?;
+        let cluster = Cluster::from_nodes(vec![Node::new(1, &library, dir.path(), &[])?]).await?;
+        Api::new(&cluster)?.post("/revocations", &json!({ "subject": "leaked" })).await?;
+
+        let mut joiner = Node::new(2, &library, dir.path(), &[])?;
+        joiner.start(&["--join", cluster.nodes.first().context("a node")?.raft_addr()?]).await?;
+        let url = format!("{}/api/v1/session", joiner.url()?.trim_end_matches('/'));
+        let response = wait::until("the node decides", READY_TIMEOUT, async || {
+            Ok(Some(leaked.get(&url).await?).filter(|response| response.status != 503))
+        })
+        .await?;
+
+        anyhow::ensure!(response.status == 401, "the new node took the token: {response:?}");
+        joiner.kill().await
     })
 }
 
