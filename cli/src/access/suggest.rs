@@ -103,10 +103,15 @@ pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<
     }
     add_transactions(client, args.limit, &mut seen).await?;
 
+    let mut existing = read_rules(client).await?;
     let mut rules = BTreeMap::new();
     for name in BTreeSet::from_iter(names) {
         let rule = seen.take_rule(&name, topics.iter().find(|topic| topic.name == name.as_str()));
         warn_of_surprises(&name, &rule);
+        let rule = match existing.remove(&name) {
+            Some(existing) => merge(existing, rule),
+            None => rule,
+        };
         rules.insert(name, rule);
     }
 
@@ -115,6 +120,34 @@ pub(super) async fn run(client: &Client, output: Output, args: &Args) -> Result<
         return output.rows(&[], &[], &json!(manifest));
     }
     output::print(serde_saphyr::to_string(&manifest).map_err(Failure::failed)?.as_bytes())
+}
+
+/// An enforced rule stays as it is. One in report mode keeps its entries, which may stand for rare work, and gains the new ones.
+fn merge(mut rule: AccessRule, suggested: AccessRule) -> AccessRule {
+    rule.label = None;
+    if rule.mode == AccessMode::Enforce {
+        return rule;
+    }
+
+    let senders = rule.senders.get_or_insert_default();
+    for new in suggested.senders.into_iter().flatten() {
+        match senders.iter_mut().find(|old| old.service == new.service).map(|old| &mut old.message_types) {
+            Some(Some(types)) => add_missing(types, new.message_types.unwrap_or_default()),
+            Some(None) => {}
+            None => senders.push(new),
+        }
+    }
+
+    if let Some(subscribers) = suggested.subscribers {
+        add_missing(rule.subscribers.get_or_insert_default(), subscribers);
+    }
+    rule
+}
+
+fn add_missing(patterns: &mut Vec<String>, more: Vec<String>) {
+    patterns.extend(more);
+    patterns.sort_unstable();
+    patterns.dedup();
 }
 
 /// With fewer scopes, the lists would silently hold only the token's own work.
@@ -204,15 +237,6 @@ async fn add_transactions(client: &Client, limit: usize, seen: &mut SeenTypes) -
     for DenialCount { denial, .. } in read_denials(client, "24h").await? {
         if !denial.is_enforced() && denial.message_type.as_deref() == Some(ENLIST_TYPE) {
             seen.add(denial.service.as_str(), &denial.target, ENLIST_TYPE);
-        }
-    }
-
-    // What a rule allows already is not counted.
-    for (name, rule) in read_rules(client).await? {
-        for sender in rule.senders.iter().flatten() {
-            if sender.message_types.iter().flatten().any(|message_type| message_type == ENLIST_TYPE) {
-                seen.add(&sender.service, &name, ENLIST_TYPE);
-            }
         }
     }
     Ok(())

@@ -96,37 +96,35 @@ pub(super) fn upserts(
                     "services.{service}.subscriptions: no topic is named {topic}: add it to `topics`"
                 ));
             }
-            if let Some(denial) = rules.subscriber_denial(service, topic).filter(Denial::is_enforced) {
-                return Err(format!("services.{service}.subscriptions: by its access rule, {denial}"));
-            }
 
             let old =
                 registered.and_then(|topic| topic.subscriptions.iter().find(|one| one.service == *service));
             let new = subscription_body(filters, manifest.label.clone().or_else(|| old?.label.clone()));
             let old = old.map(|old| subscription_body(&old.filters, old.label.clone()));
             let call = Call::put(subscription_path(topic, service)).json(new.to_string());
-            changes.extend(upsert(
-                ResourceKind::Subscription,
-                format!("{topic}/{service}"),
-                old.as_ref(),
-                &new,
-                vec![call],
-            ));
+            let name = format!("{topic}/{service}");
+            let Some(change) = upsert(ResourceKind::Subscription, name, old.as_ref(), &new, vec![call])
+            else {
+                continue;
+            };
+
+            if let Some(denial) = rules.subscriber_denial(service, topic).filter(Denial::is_enforced) {
+                return Err(format!("services.{service}.subscriptions: by its access rule, {denial}"));
+            }
+            changes.push(change);
         }
     }
     for DesiredSchedule { put, schedule } in schedules {
         let name = &schedule.name;
-        check_target(&schedule, manifest, registry)
-            .and_then(|()| check_access(&schedule, &rules))
-            .map_err(|error| format!("schedules.{name}.message: {error}"))?;
+        let locate = |error: String| format!("schedules.{name}.message: {error}");
+        check_target(&schedule, manifest, registry).map_err(locate)?;
+
         let old = registry.schedules.get(name).map(comparable_schedule);
-        changes.extend(upsert(
-            ResourceKind::Schedule,
-            name,
-            old.as_ref(),
-            &comparable_schedule(&schedule),
-            vec![put],
-        ));
+        let new = comparable_schedule(&schedule);
+        if let Some(change) = upsert(ResourceKind::Schedule, name, old.as_ref(), &new, vec![put]) {
+            check_access(&schedule, &rules).map_err(locate)?;
+            changes.push(change);
+        }
     }
     Ok(changes)
 }

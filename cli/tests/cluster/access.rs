@@ -58,6 +58,20 @@ async fn suggested_rules_cover_schedules_and_compensations_and_are_applied_expor
     fs::write(folder.path().join("access.yaml"), "label: rules\naccess: {mail: {senders: []}}")?;
     user.succeed("apply -f access.yaml --prune --yes").await?;
     assert_eq!(user.succeed("export").await?["access"], json!({"mail": {"mode": "enforce", "senders": []}}));
+
+    user.succeed("access set billing --report --sender shop=yearly").await?;
+    let again = user.succeed("access suggest").await?;
+    assert_eq!(again["access"]["mail"], json!({"mode": "enforce", "senders": []}));
+    assert_eq!(
+        again["access"]["billing"]["senders"],
+        json!([sender("shop", &["charge", "refund", "yearly"]), sender("cron", &["close"])])
+    );
+
+    // The schedule and the subscription that these rules deny do not keep the export from being applied.
+    user.succeed("access set billing --no-senders").await?;
+    user.succeed("access set orders --no-subscribers").await?;
+    fs::write(folder.path().join("all.yaml"), user.succeed("export").await?.to_string())?;
+    assert_eq!(user.succeed("apply -f all.yaml").await?, json!([]));
     node.stop().await;
     Ok(())
 }
