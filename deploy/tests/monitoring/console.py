@@ -25,11 +25,11 @@ PAGES = (
     "/dead-letters",
     "/services",
     "/topics",
-    "/access",
     "/schedules",
     "/breakers",
     "/transactions",
     "/sagas",
+    "/access",
     "/cluster",
     "/audit",
 )
