@@ -241,10 +241,18 @@ pub(super) async fn hands_over_what_found_a_slot(harness: &Harness) -> CaseResul
     if harness.has_broker {
         return says_what_came_through_the_broker(harness, &target).await;
     }
+
+    // This comes first, because a store that polls also signals pending messages and the ends of leases.
     harness.slots.grant(&target, 1);
+    let mut later = harness.message(3, "sender", "target")?;
+    later.deliver_at = Some(harness.now().plus(Duration::from_secs(60)));
+    harness.accept(later.clone()).await?;
+    ensure_eq!(harness.slots.free(&target), 1, "slots after a scheduled one");
+    ensure_eq!(harness.queue.next().await, QueueSignal::Later(later.due_at()), "signal of a scheduled one");
+
     let first = harness.message(1, "sender", "target")?;
     harness.accept(first.clone()).await?;
-    let signal = harness.queue.next().await;
+    let signal = next_signal_of_work(harness).await;
     let QueueSignal::Claimed(claimed) = signal else {
         ensure!(false, "found {signal:?} instead of a claimed message");
         return Ok(());
@@ -259,19 +267,23 @@ pub(super) async fn hands_over_what_found_a_slot(harness: &Harness) -> CaseResul
     ensure!(harness.claim("target", 5).await?.is_empty(), "claimed twice");
     let second = harness.message(2, "sender", "target")?;
     harness.accept(second.clone()).await?;
-    ensure_eq!(harness.queue.next().await, QueueSignal::Due(target.clone()), "without a slot");
+    ensure_eq!(next_signal_of_work(harness).await, QueueSignal::Due(target.clone()), "without a slot");
     ensure_eq!(harness.status(second.id).await?, Status::Pending, "state without a slot");
     harness.slots.grant(&target, 1);
     harness.accept(second).await?;
     ensure_eq!(harness.slots.free(&target), 1, "slots after a repeat");
-    let mut later = harness.message(3, "sender", "target")?;
-    later.deliver_at = Some(harness.now().plus(Duration::from_secs(60)));
-    harness.accept(later.clone()).await?;
-    ensure_eq!(harness.slots.free(&target), 1, "slots after a scheduled one");
-    let due = later.due_at();
-    ensure_eq!(harness.queue.next().await, QueueSignal::Later(due), "signal of a scheduled one");
     ensure!(harness.deliver(claimed).await?, "a settlement of what was handed over");
     Ok(())
+}
+
+/// Skips `Later`, which each poll repeats.
+async fn next_signal_of_work(harness: &Harness) -> QueueSignal {
+    loop {
+        match harness.queue.next().await {
+            QueueSignal::Later(_) => {}
+            signal => return signal,
+        }
+    }
 }
 
 /// With a broker, no message is claimed before it has come through its queue, even if there is a free slot.
