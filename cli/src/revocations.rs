@@ -32,15 +32,15 @@ pub(super) struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Revoke one token, or all tokens of a subject that were issued until now.
-    Add(Change),
+    Add(RevocationArgs),
     /// List revocations.
     List(PageArgs),
     /// Make revoked tokens valid again.
-    Lift(Change),
+    Lift(RevocationArgs),
 }
 
 #[derive(Debug, clap::Args)]
-struct Change {
+struct RevocationArgs {
     #[command(flatten)]
     tokens: TokenSelection,
     /// Why, for the audit log.
@@ -89,7 +89,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut path = BASE.to_owned();
 
     match args.command {
-        Command::Add(Change { tokens, reason }) => {
+        Command::Add(RevocationArgs { tokens, reason }) => {
             let (field, value) = tokens.field()?;
             let call = Call::post(path).json(json!({ field: value }).to_string()).reason(reason);
             output.item(&client.send(call).await?.body, FIELDS)
@@ -98,7 +98,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             page.push(&mut path);
             output.page(&client.send(Call::get(path)).await?.body, COLUMNS)
         }
-        Command::Lift(Change { tokens, reason }) => {
+        Command::Lift(RevocationArgs { tokens, reason }) => {
             let (field, value) = tokens.field()?;
             push_query(&mut path, field, &value);
             client.send(Call::delete(path).reason(reason)).await?;

@@ -9,16 +9,16 @@ const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const MIN_FREEZE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(crate) struct FreezeDetector(Mutex<Ticks>);
+pub(crate) struct FreezeDetector(Mutex<DetectorState>);
 
 #[derive(Debug, Default)]
-struct Ticks {
+struct DetectorState {
     /// `None` until the detector runs.
     last: Option<Instant>,
     was_frozen: bool,
 }
 
-impl Ticks {
+impl DetectorState {
     #[expect(
         clippy::disallowed_methods,
         reason = "a freeze is a gap in real time, like the sleep that it delays"

@@ -151,13 +151,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 /// Says what the counts cover, because people enforce a rule once the list is empty.
 async fn read_denials(client: &Client, range: &str) -> Result<Vec<DenialCount>, Error> {
     #[derive(Deserialize)]
-    struct Stats {
+    struct DenialStats {
         #[serde(default)]
         denials: Vec<DenialCount>,
         coverage: Value,
     }
 
-    let Stats { denials, coverage } =
+    let DenialStats { denials, coverage } =
         client.send(Call::get(format!("/api/v1/stats?range={range}"))).await?.json()?;
     let nodes = coverage["nodes"].as_array().into_iter().flatten();
 

@@ -166,11 +166,11 @@ async fn require_full_view(client: &Client) -> Result<(), Failure> {
 
 async fn registered_names(client: &Client) -> Result<Vec<ServiceName>, Error> {
     #[derive(Deserialize)]
-    struct Service {
+    struct ServiceEntry {
         name: ServiceName,
     }
 
-    let services: Vec<Service> = read_all(client, "/api/v1/services?limit=1000").await?;
+    let services: Vec<ServiceEntry> = read_all(client, "/api/v1/services?limit=1000").await?;
     Ok(services.into_iter().map(|service| service.name).collect())
 }
 

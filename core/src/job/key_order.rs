@@ -13,7 +13,7 @@ use crate::port::{Consistency, MessageStore, StoreError};
 
 /// Messages from before version 0.4 may have no place. They come first, by the time of their acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
+struct SortKey {
     place: Option<i64>,
     /// The id of a subscriber's copy has only the millisecond of its publication.
     publication_or_id: MessageId,
@@ -23,8 +23,8 @@ struct Position {
 /// The list [`JobCursor::KEYED`] of one job, sorted.
 #[derive(Debug, Default)]
 pub struct KeyOrder {
-    targets: BTreeMap<Position, ServiceName>,
-    positions: HashMap<MessageId, Position>,
+    targets: BTreeMap<SortKey, ServiceName>,
+    positions: HashMap<MessageId, SortKey>,
 }
 
 impl KeyOrder {
@@ -92,7 +92,7 @@ impl KeyOrder {
         store: &dyn MessageStore,
         id: MessageId,
         deadline: Instant,
-    ) -> Result<Option<Position>, StoreError> {
+    ) -> Result<Option<SortKey>, StoreError> {
         if let Some(position) = self.positions.get(&id) {
             return Ok(Some(*position));
         }
@@ -106,11 +106,11 @@ async fn read_positions(
     store: &dyn MessageStore,
     records: &[Record],
     deadline: Instant,
-) -> Result<Vec<Position>, StoreError> {
+) -> Result<Vec<SortKey>, StoreError> {
     let ids: Vec<_> = records.iter().map(|record| record.message.id).collect();
     let places = store.key_places(&ids, deadline).await?;
 
-    let position = |Record { message, .. }: &Record| Position {
+    let position = |Record { message, .. }: &Record| SortKey {
         place: places.get(&message.id).copied(),
         publication_or_id: message.publication().map_or(message.id, |(_, publication)| publication),
         id: message.id,
