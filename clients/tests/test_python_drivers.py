@@ -1,9 +1,11 @@
 """The outboxes on the plain drivers, and the drivers beside an ORM."""
 
+import asyncio
 import sqlite3
 import uuid
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from contextvars import copy_context
 
 import psycopg
 import pytest
@@ -95,6 +97,22 @@ def test_held_messages_warn_once_about_an_ordering_key_and_an_unseen_commit(serv
             outbox.hold()
 
     assert caplog.text.count("do not keep the order") == caplog.text.count("has no `database`") == 1
+
+
+def test_a_manual_outbox_follows_its_own_commit_if_a_transaction_around_it_is_rolled_back(
+    server, hub, driver, tmp_path
+):
+    own = SQLiteDatabase(tmp_path / "own.db")
+    targets = {database: pull_service(server).service for database in (own, driver)}
+
+    with pytest.raises(KeyError), driver.transaction():
+        for database, target in targets.items():
+            with hub.outbox() as outbox, database.transaction() as db:
+                outbox.send(target, "note", None)
+                db.execute("INSERT INTO hub_outbox (message_id) VALUES (?)", outbox.hold())
+        raise KeyError
+
+    assert [statuses(hub, target) for target in targets.values()] == [["pending"], ["held"]]
 
 
 def test_the_idle_rollbacks_of_an_orm_do_not_end_a_transaction_of_sqlite(driver, database_url):
@@ -194,3 +212,38 @@ def test_once_for_another_message_does_not_join_the_handler_that_runs_it(driver)
     with ThreadPoolExecutor() as threads, pytest.raises(RuntimeError, match="another message"):
         threads.submit(deliver, receiver, "a", None)
         deliver(receiver, "b", None)
+
+
+@on_postgres
+@pytest.mark.parametrize("place", ["task", "thread"])
+def test_a_transaction_that_cannot_join_its_handler_warns(driver, database_url, caplog, place):
+    def write():
+        with driver.transaction() as db:
+            outgoing(db).send("mail", "note", None)
+
+    async def child():
+        await asyncio.to_thread(write) if place == "thread" else write()
+
+    receiver = Receiver()
+    receiver.on("joins")(driver.once(lambda message, db: write()))
+    receiver.on("leaves")(driver.once(lambda message, db: asyncio.run(child())))
+
+    deliver(receiver, "joins", None)
+    assert "commits by itself" not in caplog.text
+    deliver(receiver, "leaves", None)
+    assert "commits by itself" in caplog.text
+    assert query(database_url, COUNT_OUTGOING) == [2]
+
+
+def test_a_worker_that_a_timed_out_handler_has_started_is_told_the_cure(driver):
+    receiver, contexts = Receiver(handler_timeout=0.5), []
+
+    @receiver.on("slow")
+    async def slow(message):
+        contexts.append(copy_context())
+        await asyncio.Future()
+
+    with pytest.raises(Exception, match="timed out"):
+        deliver(receiver, "slow", None)
+    with pytest.raises(Exception, match=r"timed out.*outside of handlers"):
+        contexts[0].run(driver.prune)

@@ -152,7 +152,7 @@ class AsyncHub:
         await consumer.run(stop, shutdown_timeout)
 
     def outbox(self) -> AsyncOutbox:
-        """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
+        """Like `Hub.outbox`: without a `Database`, leaving the block normally says that it has committed."""
         is_first, self._is_sender_checked = not self._is_sender_checked, True
         return AsyncOutbox(self.service, self._transport, check_sender=is_first)
 

@@ -173,7 +173,7 @@ class Outbox(_HeldBatch):
         if not self._close(error_type):
             return
         if scopes := open_scopes():
-            scopes[0].after_commit.append(self._confirm_if_committed)
+            scopes[0].after_end.append(self._confirm_if_committed)
         else:
             self._confirm_if_committed()
 

@@ -159,7 +159,11 @@ class Hub:
         asyncio.run(consumer.run(stop, shutdown_timeout))
 
     def outbox(self) -> Outbox:
-        """An outbox for a transaction that the block commits itself. See also `Database.outbox`."""
+        """An outbox for a transaction that the block commits itself. See also `Database.outbox`.
+
+        It looks for the commit in each `Database` of this process. Without any, leaving the block normally is
+        your statement that you have committed, and confirms the messages: catch a failed commit outside it.
+        """
         is_first, self._is_sender_checked = not self._is_sender_checked, True
         return Outbox(self.service, self._transport.run, check_sender=is_first)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from contextvars import Context
 from functools import partial
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
@@ -24,13 +25,14 @@ def may_confirm(message_id: str, loop: asyncio.AbstractEventLoop | None = None) 
     """Without any database, only the application's word is left."""
     if not databases:
         warn_once(
-            "this process has no `database`, so `hub.outbox()` cannot see whether you have committed:"
-            " create one, or let the error of a failed commit leave the block"
+            "this process has no `database`, so `hub.outbox()` takes the end of its block as your word that"
+            " you have committed: create and keep one, or catch a failed commit outside of the block"
         )
         return True
 
+    # The reads belong neither to the caller's transaction nor to its handler.
     reads = [
-        database._submit(partial(database._has_committed, message_id), loop)
+        Context().run(database._submit, partial(database._has_committed, message_id), loop)
         for database in list(databases)
         if loop or not database._is_async
     ]

@@ -10,7 +10,8 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from ._attempt import attempts, current_attempt
+from ._attempt import AbortedError, attempts, current_attempt
+from ._warnings import warn_once
 
 if TYPE_CHECKING:
     from ._database import Database
@@ -36,6 +37,8 @@ class Scope:
     savepoints: int = 0
     before_commit: list[Callable[[], None]] = field(default_factory=list)
     after_commit: list[Callable[[], None]] = field(default_factory=list)
+    # These also run after a rollback.
+    after_end: list[Callable[[], None]] = field(default_factory=list)
 
 
 _scopes: ContextVar[tuple[Scope, ...]] = ContextVar("message_hub_scopes", default=())
@@ -60,12 +63,27 @@ def join_or_begin(
             yield outer.connection
         return
 
-    _refuse_child_task(database)
+    _check_child(database)
 
+    after_end: list[Callable[[], None]] = []
+    try:
+        with _transaction(database, begin, after_end) as connection:
+            yield connection
+    finally:
+        for hook in after_end:
+            database._after_commit(hook)
+
+
+@contextmanager
+def _transaction(
+    database: "Database[Any]",
+    begin: Callable[[], AbstractContextManager[Any]],
+    after_end: list[Callable[[], None]],
+) -> Iterator[Any]:
     after_commit = []
     closed = None
     with begin() as connection:
-        scope = Scope(database, connection)
+        scope = Scope(database, connection, after_end=after_end)
         # Never reset: FastAPI ends the block of a dependency in another context.
         _scopes.set((*open_scopes(), scope))
         try:
@@ -102,19 +120,38 @@ def refuse_other_message(database: "Database[Any]", message: "Message") -> None:
         raise RuntimeError("`once` cannot run inside the transaction of another message")
 
 
-def _refuse_child_task(database: "Database[Any]") -> None:
-    """Tasks cannot share a session, and a transaction of its own would commit again with each retry."""
+def _check_child(database: "Database[Any]") -> None:
+    """Tasks and threads cannot share a transaction, and one of their own commits again with each retry."""
     is_inherited = any(scope.is_open and scope.database is database for scope in _scopes.get())
-    if database._is_async and is_inherited and current_attempt.get():
+    if not is_inherited or not current_attempt.get():
+        return
+
+    if database._is_async:
         raise RuntimeError(
             "another task, such as one of `gather` or `wait_for`, cannot join the handler's transaction:"
             " await this call directly, or pass the session on"
         )
+    # Programs for 0.3 may rely on it, as for a read, or in a worker that serves all handlers.
+    warn_once(
+        "a transaction in another thread or task cannot join that of its handler. It commits by itself, so a"
+        " retry repeats it: call it directly, or use another `database` object if you mean that"
+    )
 
 
 def _require_running_attempt() -> None:
-    if attempt := current_attempt.get():
+    attempt = current_attempt.get()
+    if attempt is None:
+        return
+
+    try:
         attempt.raise_if_aborted()
+    except AbortedError as error:
+        if not attempt.has_ended:
+            raise
+        raise type(error)(
+            f"{error}, so the tasks and threads that it has started cannot commit:"
+            " start a shared worker outside of handlers"
+        ) from None
 
 
 @contextmanager
