@@ -11,7 +11,7 @@ export interface DatabaseAdapter<Connection, Raw = Connection> {
   transaction<T>(work: (raw: Raw) => Promise<T>): Promise<T>;
   /** Runs one statement, and returns its rows. The parameters are `$1`, `$2` in PostgreSQL, and `?` in SQLite. */
   query(raw: Raw, sql: string, values: SqlValue[]): unknown[] | Promise<unknown[]>;
-  /** The connection for the application. Needed if `raw` accepts statements after its transaction has ended. */
+  /** The connection for the application. Default: a proxy of `raw` that refuses use after the transaction. */
   guard?(raw: Raw, scope: TransactionScope<Connection>): Connection;
 }
 

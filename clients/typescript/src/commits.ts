@@ -21,7 +21,7 @@ export async function mayConfirm(messageId: string, sender: string, logger: Logg
   if (open.length === 0) {
     warnOnce(
       logger,
-      `${sender} has no \`database\`, so its outbox cannot see whether you have committed: create one, or let the error of a failed commit leave the callback`,
+      `${sender} has no \`database\`, so its outbox takes the return of the callback as your word that you have committed: create and keep one, or catch a failed commit outside of the callback`,
     );
     return true;
   }

@@ -13,7 +13,7 @@ import { Mutex } from "./mutex.js";
 import { runOnce } from "./once.js";
 import type { Participant } from "./participant.js";
 import { runStep } from "./saga-steps.js";
-import { Scope } from "./scope.js";
+import { Scope, type Hook } from "./scope.js";
 import { DAY_MS } from "./timers.js";
 import { validateInside, validating } from "./validation.js";
 
@@ -24,7 +24,8 @@ const INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)";
 export interface TransactionOptions<Connection> {
   /**
    * The connection of the transaction to join as a savepoint, or `null` for a transaction of its own.
-   * By default, a call joins the transaction whose work awaits it.
+   * By default, a call joins the transaction whose work awaits it, and is rolled back with that one. So pass
+   * `null` in a job that one caller runs for another, or whose promise several callers share.
    */
   within?: Connection | null;
 }
@@ -45,16 +46,18 @@ export class Database<Connection> {
   /** Commits when `work` ends. An error rolls it back. A nested call joins the outer transaction. */
   async transaction<T>(work: Work<Connection, T>, options: TransactionOptions<Connection> = {}): Promise<T> {
     const outer = await this.findOuter(options);
-    if (outer) return outer.nest(work);
+    if (outer) return options.within ? outer.nest(work) : outer.nestImplicitly(work);
     if (this.writer && (await Scope.awaitsCaller(this.adapter)))
       throw new Error("in SQLite, a second transaction would wait for ever for the one that awaits it");
 
     const attempt = await Attempt.ofCaller();
-    const begin = () => currentAttempt.run(attempt, () => Scope.begin(this.adapter, work));
-    const [value, afterCommit] = await (this.writer ? this.writer.run(begin) : begin());
-
-    for (const hook of afterCommit) await hook();
-    return value;
+    const due: Hook[] = [];
+    const begin = () => currentAttempt.run(attempt, () => Scope.begin(this.adapter, work, due));
+    try {
+      return await (this.writer ? this.writer.run(begin) : begin());
+    } finally {
+      for (const hook of due) await hook();
+    }
   }
 
   /** A transaction with messages that the hub holds, and delivers if, and only if, it commits. */
@@ -70,7 +73,7 @@ export class Database<Connection> {
       await (outer ? this.holdAtCommit(outer.root, outbox) : this.hold(connection, outbox));
       return value;
     };
-    if (outer) return outer.nest(workAndHold);
+    if (outer) return options.within ? outer.nest(workAndHold) : outer.nestImplicitly(workAndHold);
 
     const result = await this.transaction(workAndHold, { within: null });
     await outbox.confirm();

@@ -131,7 +131,12 @@ export class Hub {
     await new Consumer(this.#transport, this.service, receiver, options).run();
   }
 
-  /** An outbox for a transaction that `work` commits itself. `Database.outbox` does that for you. */
+  /**
+   * An outbox for a transaction that `work` commits itself. `Database.outbox` does that for you.
+   *
+   * It looks for the commit in each `Database` of this process. Without any, the return of `work` is your
+   * statement that you have committed, and confirms the messages: catch a failed commit outside of `work`.
+   */
   async outbox<T>(work: (outbox: Outbox) => Promise<T>): Promise<T> {
     const outbox = await this.openOutbox();
     // After an error, the commit may still have happened. Only the check-back can tell.

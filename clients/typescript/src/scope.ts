@@ -13,10 +13,12 @@ import {
 } from "./adapter.js";
 import { StackMarker } from "./async-stack.js";
 import { currentAttempt } from "./attempt.js";
+import { guardEveryUse } from "./drivers/guards.js";
 import { Mutex } from "./mutex.js";
 import { sleep, unlessAborted } from "./timers.js";
+import { warnOnce } from "./warnings.js";
 
-type Hook = () => Promise<void>;
+export type Hook = () => Promise<void>;
 type Adapter<Connection> = DatabaseAdapter<Connection, unknown>;
 
 /** The transaction may be waiting for the call through a queue, so the call cannot wait for it for ever. */
@@ -26,6 +28,10 @@ const LEFTOVER_MS = 5000;
 const RECHECK_MS = 20;
 const AMBIGUOUS =
   "cannot tell whether this call belongs to the transaction that started it: pass { within: connection } to join one, or { within: null }";
+const UNDONE =
+  "a rollback has undone a nested call without `within`. If that was another caller's job, it is lost: pass { within: null } in such jobs, and { within: connection } in your own";
+const OUTLIVED =
+  "a call from a timer or a queue commits by itself, although the transaction that started it has failed. If a retry must not repeat it, pass { within: connection }; otherwise, { within: null }";
 
 /** The innermost scope of each adapter. */
 const enclosing = new AsyncLocalStorage<ReadonlyMap<object, Scope<unknown>>>();
@@ -38,12 +44,14 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   readonly root: Scope<Connection>;
   readonly beforeCommit: Hook[] = [];
   readonly afterCommit: Hook[] = [];
+  readonly #afterEnd: Hook[] = [];
   readonly #attempt = currentAttempt.getStore();
   readonly #marker = new StackMarker();
   readonly #savepoints = new Mutex();
   #state: "open" | "done" | "committed" | "failed" = "open";
   #failedAt: number | undefined;
   #statements = 0;
+  #hasImplicitJoin = false;
 
   private constructor(
     readonly adapter: Adapter<Connection>,
@@ -52,15 +60,16 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   ) {
     this.dialect = adapter.dialect;
     this.root = parent?.root ?? this;
-    this.connection = adapter.guard?.(raw, this) ?? (raw as Connection);
+    this.connection = adapter.guard?.(raw, this) ?? (guardEveryUse(raw as object, this) as Connection);
     if (this.connection !== parent?.connection) byConnection.set(this.connection as object, this);
   }
 
-  /** Runs `work` in a new transaction. Resolves after the commit, with the hooks that are then due. */
+  /** Runs `work` in a new transaction. Adds the hooks that are due after its commit or rollback to `due`. */
   static async begin<Connection, T>(
     adapter: Adapter<Connection>,
     work: Work<Connection, T>,
-  ): Promise<[T, Hook[]]> {
+    due: Hook[],
+  ): Promise<T> {
     let scope!: Scope<Connection>;
     // A pool may call back in the context of the connection's last user.
     const run = AsyncLocalStorage.bind(async (raw: unknown) => {
@@ -79,10 +88,13 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     try {
       const value = await adapter.transaction(run);
       scope.#state = "committed";
-      return [value, scope.afterCommit];
+      due.push(...scope.afterCommit);
+      return value;
     } catch (error) {
       scope?.setRollbackOnly();
       throw error;
+    } finally {
+      if (scope) due.push(...scope.#afterEnd);
     }
   }
 
@@ -109,9 +121,12 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
 
       const failedAt = scope.#failureTime();
       if (failedAt !== undefined) {
+        if (relation === "abandoned" || calledAt - failedAt <= LEFTOVER_MS)
+          throw new Error(`the transaction has ended; ${AMBIGUOUS}`);
+
         // A timer or a queue that the failed work has started lives on.
-        if (relation === "unknown" && calledAt - failedAt > LEFTOVER_MS) return undefined;
-        throw new Error(`the transaction has ended; ${AMBIGUOUS}`);
+        scope.#warn(OUTLIVED);
+        return undefined;
       }
       if (scope.#state === "committed") return undefined;
       if (performance.now() - calledAt > MAX_UNDECIDED_MS) throw new Error(AMBIGUOUS);
@@ -135,10 +150,10 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     return scope !== undefined && scope.root.#state === "open";
   }
 
-  /** Runs `hook` after the commit of the open transaction around the caller, or at once if there is none. */
+  /** Runs `hook` after the end of the open transaction around the caller, or at once if there is none. */
   static async afterEnclosing(hook: Hook): Promise<void> {
     const outermost = [...(enclosing.getStore()?.values() ?? [])].find(({ root }) => root.#state === "open");
-    if (outermost) outermost.root.afterCommit.push(hook);
+    if (outermost) outermost.root.#afterEnd.push(hook);
     else await hook();
   }
 
@@ -173,6 +188,18 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   nest<T>(work: Work<Connection, T>): Promise<T> {
     const parent = this.#innermost();
     return currentAttempt.run(this.#attempt, () => parent.#savepoints.run(() => parent.#savepoint(work)));
+  }
+
+  /** `nest` for a call from `toJoin`. The work may have awaited it for someone else, which nothing shows. */
+  async nestImplicitly<T>(work: Work<Connection, T>): Promise<T> {
+    const value = await this.nest(work);
+    this.#noteImplicitJoin();
+    return value;
+  }
+
+  #noteImplicitJoin(): void {
+    this.#hasImplicitJoin = true;
+    if (this.parent) this.parent.#noteImplicitJoin();
   }
 
   async #savepoint<T>(work: Work<Connection, T>): Promise<T> {
@@ -240,6 +267,11 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   #fail(): void {
     this.#state = "failed";
     this.#failedAt = performance.now();
+    if (this.#hasImplicitJoin) this.#warn(UNDONE);
+  }
+
+  #warn(text: string): void {
+    warnOnce(this.#attempt?.logger ?? console, text);
   }
 
   #failureTime(): number | undefined {

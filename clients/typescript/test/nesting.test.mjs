@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 
 import fastq from "fastq";
 import Sqlite from "libsql";
-import { Receiver, SQLiteDatabase } from "message-hub";
+import { Database, Receiver, SQLiteDatabase } from "message-hub";
 import { deliver } from "message-hub/testing";
 
 import { deferred } from "./support.mjs";
@@ -16,6 +16,7 @@ function setUp(options) {
   connection.exec("CREATE TABLE effects (name)");
   const database = new SQLiteDatabase(connection);
   return {
+    connection,
     database,
     receiver: new Receiver(options),
     write: (name, within) =>
@@ -28,6 +29,39 @@ function advanceClock(t) {
   const now = performance.now.bind(performance);
   t.mock.method(performance, "now", () => now() + 6000);
 }
+
+// Each of these two warnings appears once in a process, so their tests come first.
+test("a rollback warns if it undoes a call that has not named its transaction", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const { database, write } = setUp();
+  const fail = () => Promise.reject(new Error());
+
+  await database.transaction(() => write("kept"));
+  await assert.rejects(database.transaction((db) => write("named", db).then(fail)));
+  await assert.rejects(database.transaction(() => database.transaction(fail)));
+  assert.equal(warn.mock.callCount(), 0);
+
+  await assert.rejects(database.transaction(() => write("unnamed").then(fail)));
+  assert.match(warn.mock.calls[0]?.arguments[0], /has undone.*within: null/);
+});
+
+test("a timer that commits long after the rollback of its transaction warns", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const { database, write } = setUp();
+  const rolledBack = deferred();
+  let late;
+
+  const failing = database.transaction(() => {
+    late = rolledBack.then(() => write("late"));
+    throw new Error();
+  });
+  await assert.rejects(failing);
+  advanceClock(t);
+  rolledBack.resolve();
+
+  await late;
+  assert.match(warn.mock.calls[0]?.arguments[0], /commits by itself.*within/);
+});
 
 test("a call that the transaction awaits is rolled back with it", async () => {
   const { database, write, effects } = setUp();
@@ -216,4 +250,47 @@ test("a handler that blocks the event loop past its timeout does not commit", as
 
   await assert.rejects(deliver(receiver, "a"), /timed out/);
   assert.deepEqual(await database.transaction(effects), []);
+});
+
+test("a write through the bare connection of SQLite cannot slip into another caller's transaction", async () => {
+  const { connection, database, effects } = setUp();
+  const insert = connection.prepare("INSERT INTO effects VALUES (?)");
+  const [begun, finish] = [deferred(), deferred()];
+
+  const open = database.transaction(async (db) => {
+    insert.run("own");
+    begun.resolve(db);
+    await finish;
+  });
+  const db = await begun;
+  assert.throws(() => insert.run("other"), /in database.transaction/);
+  assert.throws(() => connection.exec("DELETE FROM effects"), /in database.transaction/);
+  db.prepare("INSERT INTO effects VALUES (?)").run("named");
+  assert.deepEqual(effects(), ["named", "own"]);
+
+  finish.resolve();
+  await open;
+  insert.run("later");
+  assert.deepEqual(effects(), ["later", "named", "own"]);
+});
+
+test("the transaction of an adapter without a guard refuses use after its end", async () => {
+  class Transaction {
+    #rows = [];
+
+    insert(row) {
+      return this.#rows.push(row);
+    }
+  }
+  const database = new Database({
+    dialect: "postgres",
+    transaction: (work) => work(new Transaction()),
+    query: () => [],
+  });
+
+  const ended = await database.transaction((tx) => {
+    assert.equal(tx.insert("kept"), 1);
+    return tx;
+  });
+  assert.throws(() => ended.insert("late"), /has ended/);
 });

@@ -5,7 +5,7 @@
 
 import type { TransactionScope } from "../adapter.js";
 
-type Method = (...args: unknown[]) => unknown;
+export type Method = (...args: unknown[]) => unknown;
 export type Wrapper = (original: Method, ...args: unknown[]) => unknown;
 
 /** After another statement, END may close the body of a trigger. */
@@ -13,6 +13,9 @@ const FINAL_COMMIT =
   /(?:^\s*(?:\/\*[^*]*\*\/\s*)?(?:COMMIT|END)|(;)\s*COMMIT)(?:\s+(?:WORK|TRANSACTION))?[\s;]*$/i;
 const FINAL_ROLLBACK = /(^|;)\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?[\s;]*$/i;
 const CHAINED_ROLLBACK = /^\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?(\s+AND\s+CHAIN|\s*;)/i;
+const QUOTED_OR_COMMENT = /'[^']*'|"[^"]*"|--.*|\/\*[^]*?\*\//g;
+/** At the start of a statement, or in or after a WITH clause. */
+const WRITE = /^\s*(REPLACE|TRUNCATE|CALL)\b|(^|[;()])\s*(INSERT|UPDATE|DELETE|MERGE)\s/i;
 
 export type GuardScope = Omit<TransactionScope<unknown>, "nest">;
 
@@ -31,6 +34,27 @@ export function withinTransaction(sql: string): string {
   if (CHAINED_ROLLBACK.test(sql)) return "ROLLBACK";
 
   return sql.replace(FINAL_COMMIT, "$1 SAVEPOINT hub_commit");
+}
+
+export function isWrite(sql: string): boolean {
+  return WRITE.test(sql.replace(QUOTED_OR_COMMENT, " "));
+}
+
+/** For an unknown ORM, in which any member may lead to a statement. */
+export function guardEveryUse(transaction: object, scope: GuardScope): object {
+  return new Proxy(transaction, {
+    get(_, name) {
+      const value: unknown = Reflect.get(transaction, name);
+      // `await` looks for `then`.
+      if (value !== undefined) scope.use();
+
+      // A method with private fields needs the real object.
+      if (typeof value !== "function" || name === "constructor") return value;
+      return new Proxy(value, {
+        apply: (method, _, args): unknown => Reflect.apply(method, transaction, args),
+      });
+    },
+  });
 }
 
 export function intercept<T extends object>(target: T, wrappers: Record<string | symbol, Wrapper>): T {

@@ -2,8 +2,16 @@
 
 import type { DatabaseAdapter, SqlValue } from "../adapter.js";
 import { Database } from "../database.js";
+import { Scope } from "../scope.js";
 import { schemaSql } from "../tables.js";
-import { intercept, withinTransaction, type GuardScope, type Wrapper } from "./guards.js";
+import {
+  intercept,
+  isWrite,
+  withinTransaction,
+  type GuardScope,
+  type Method,
+  type Wrapper,
+} from "./guards.js";
 
 export interface SQLiteConnection {
   /** `node:sqlite` calls it `isTransaction`. */
@@ -14,8 +22,8 @@ export interface SQLiteConnection {
 }
 
 /**
- * SQLite through a connection of `node:sqlite`, `better-sqlite3` or `libsql`. Use the connection only inside
- * this object's transactions: any other statement could become part of one.
+ * SQLite through a connection of `node:sqlite`, `better-sqlite3` or `libsql`. While a transaction is open,
+ * the connection refuses the writes of other callers, which would become part of it.
  */
 export class SQLiteDatabase<Connection extends SQLiteConnection> extends Database<Connection> {
   constructor(connection: Connection) {
@@ -29,22 +37,66 @@ export class SQLiteDatabase<Connection extends SQLiteConnection> extends Databas
 function sqliteAdapter<Connection extends SQLiteConnection>(
   connection: Connection,
 ): DatabaseAdapter<Connection> {
-  return {
+  let isOpen = false;
+  const adapter: DatabaseAdapter<Connection> = {
     dialect: "sqlite",
     query: querySQLite,
     guard,
     async transaction(work) {
       connection.exec("BEGIN IMMEDIATE");
+      isOpen = true;
       try {
-        const value = await work(connection);
+        const value = await work(unrestricted);
         connection.exec("COMMIT");
         return value;
       } catch (error) {
         rollBack(connection, error);
         throw error;
+      } finally {
+        isOpen = false;
       }
     },
   };
+
+  const unrestricted = refuseWrites(connection, () => isOpen && !Scope.isOpenAroundCaller(adapter));
+  return adapter;
+}
+
+/** Changes the application's own object. Returns a view of it without the refusal. */
+function refuseWrites<Connection extends SQLiteConnection>(
+  connection: Connection,
+  isOutsider: () => boolean,
+): Connection {
+  const exec = connection.exec.bind(connection) as Method;
+  const prepare = connection.prepare.bind(connection) as Method;
+  const checked: Wrapper = (method, ...args) => {
+    if (isOutsider())
+      throw new Error(
+        "this write would become part of another caller's transaction, and be rolled back with it: run it in database.transaction",
+      );
+    return method(...args);
+  };
+
+  Object.assign(connection, {
+    exec: (...args: unknown[]) => (isWrite(String(args[0])) ? checked(exec, ...args) : exec(...args)),
+    prepare(...args: unknown[]) {
+      const statement = prepare(...args) as object;
+      return isWrite(String(args[0])) ? checkRuns(statement, checked) : statement;
+    },
+  });
+
+  const view: Connection = intercept(connection, {
+    exec(_, ...args) {
+      const result = exec(...args);
+      return result === connection ? view : result;
+    },
+    prepare: (_, ...args) => prepare(...args),
+  });
+  return view;
+}
+
+function checkRuns(statement: object, checked: Wrapper): object {
+  return intercept(statement, { run: checked, get: checked, all: checked, iterate: checked });
 }
 
 export function querySQLite(connection: SQLiteConnection, sql: string, values: SqlValue[]): unknown[] {
@@ -66,8 +118,7 @@ function guard<Connection extends SQLiteConnection>(connection: Connection, scop
   return intercept(connection, {
     exec: (exec, sql, ...rest) => checked(exec, withinTransaction(String(sql)), ...rest),
     prepare(prepare, sql, ...rest) {
-      const statement = prepare(withinTransaction(String(sql)), ...rest) as object;
-      return intercept(statement, { run: checked, get: checked, all: checked, iterate: checked });
+      return checkRuns(prepare(withinTransaction(String(sql)), ...rest) as object, checked);
     },
   });
 }
