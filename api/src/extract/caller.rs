@@ -144,16 +144,19 @@ impl Caller {
 
     /// Whether the message exists for the caller: it sees all, or is its sender or target.
     pub(crate) fn can_see(&self, message: &Message) -> bool {
-        self.can_see_all()
-            || self.0.is_service(&message.sender)
-            || self.0.is_target(&message.target, message.created_at)
+        self.can_see_all() || self.0.is_service(&message.sender) || self.is_target_of(message)
+    }
+
+    /// A publication is for no service, even if it was accepted after its topic was deleted.
+    fn is_target_of(&self, message: &Message) -> bool {
+        self.0.is_target(&message.target, message.created_at) && message.topic_as_of().is_none()
     }
 
     /// Whether the caller may see what the message says, too. Its target may only once it is released.
     pub(crate) fn can_read_content(&self, record: &Record) -> bool {
         let message = &record.message;
-        let is_party = self.0.is_service(&message.sender)
-            || (self.0.is_target(&message.target, message.created_at) && !record.may_be_unreleased());
+        let is_party =
+            self.0.is_service(&message.sender) || (self.is_target_of(message) && !record.may_be_unreleased());
         self.0.has_scope(Scope::MessagesAdmin) || (self.0.has_scope(Scope::MessagesRead) && is_party)
     }
 }

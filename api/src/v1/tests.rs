@@ -33,6 +33,7 @@ pub(super) fn with_stock(kind: CheckKind, commands: Vec<(i64, Command)>) -> Stat
         label: None,
         fresh_secret: format!("whsec_{:032}", 1).into(),
         is_own_secret: false,
+        publications_only: false,
         if_revision: None,
     };
     let register = (0, Command::Register(Box::new(registration)));

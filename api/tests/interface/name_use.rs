@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use hub_core::access::Scope;
+use hub_core::control::KindMismatch;
 use hub_core::error::code;
-use hub_core::message::Status;
+use hub_core::message::{NewMessage, Status};
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness, token};
@@ -99,4 +100,52 @@ async fn a_schedule_outlives_its_target_and_keeps_the_name_for_a_target_of_the_s
     assert!(expect_in_use(&harness, register_orders()).await.contains("to-orders"));
     harness.register("stock").await;
     harness.call(Call::put(ORDERS).admin()).await.expect(201);
+}
+
+/// Why the present owner of its target's name does not get each message, in the order of acceptance.
+fn mismatches(harness: &Harness) -> Vec<Option<KindMismatch>> {
+    let state = harness.fakes.control.view();
+    let accepted = harness.fakes.store.taken.lock();
+    let messages = accepted.iter().map(NewMessage::to_message);
+    messages.map(|message| state.kind_mismatch(&message.target, message.topic_as_of().is_some())).collect()
+}
+
+/// Sends a message that the checks of names do not see, as if it were still on its way to the store. Returns its id.
+async fn send_unseen(harness: &Harness, query: &str, target: Value) -> String {
+    harness.send(query, target).await.expect(202).json()["id"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_message_that_the_check_missed_is_published_only_by_force() {
+    for (query, expected) in [("", Some(KindMismatch::TargetIsTopic)), ("?force=true", None)] {
+        let harness = Harness::with_all_modes(|_| {}).await;
+        let to_stock = || json!({"target_service": "stock"});
+        let late = send_unseen(&harness, "", to_stock()).await;
+
+        harness.call(Call::delete(STOCK).admin()).await.expect(204);
+        harness.call(Call::put(&format!("{STOCK_TOPIC}{query}")).admin()).await.expect(201);
+        harness.send("", to_stock()).await.expect(202);
+
+        assert_eq!(mismatches(&harness), [expected, None]);
+        harness.send(&format!("?resends={late}"), to_stock()).await.expect(expected.map_or(202, |_| 409));
+    }
+}
+
+#[tokio::test]
+async fn a_service_neither_gets_nor_reads_a_publication_that_the_check_missed() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let to_orders = || json!({"target_service": "orders"});
+    send_unseen(&harness, "", to_orders()).await;
+    harness.call(Call::delete(ORDERS).admin()).await.expect(204);
+    harness.fakes.clock.0.fetch_add(60_000, Ordering::SeqCst);
+    let late = send_unseen(&harness, "?allow_unregistered=true", to_orders()).await;
+
+    harness.call(register_orders().admin()).await.expect(201);
+    harness.send("", to_orders()).await.expect(202);
+
+    let refused = Some(KindMismatch::TargetIsService);
+    assert_eq!(mismatches(&harness), [refused, refused, None]);
+    let reader = token("orders", &[Scope::MessagesRead]);
+    harness.call(Call::get(&format!("/api/v1/messages/{late}")).token(&reader)).await.expect(404);
+    harness.send(&format!("?resends={late}"), to_orders()).await.expect(409);
 }

@@ -48,6 +48,8 @@ pub struct Registration {
     pub fresh_secret: Arc<str>,
     /// Whether the caller chose `fresh_secret`, not the node. It must then be a valid secret of an existing service.
     pub is_own_secret: bool,
+    /// Whether a new topic refuses the messages that were accepted for a service of its name.
+    pub publications_only: bool,
     /// Register only if the service is at this revision, or, with [`Self::NEW`], if it does not exist.
     pub if_revision: Option<u64>,
 }
@@ -75,6 +77,7 @@ impl Registration {
             label: None,
             fresh_secret,
             is_own_secret: false,
+            publications_only: false,
             if_revision: None,
         }
     }
@@ -84,6 +87,7 @@ impl Registration {
     pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
         let needs = [
             (self.delivery.ordering == KeyOrdering::Strict, Formats::V0_4, "/delivery/ordering"),
+            (self.publications_only, Formats::V0_4, "/delivery/mode"),
             (self.delivery.mode != DeliveryMode::Push, Formats::V0_3, "/delivery/mode"),
             (self.delivery.body != BodyFormat::Envelope, Formats::V0_3, "/delivery/body"),
             (self.label.is_some(), Formats::V0_3, "/label"),

@@ -27,6 +27,7 @@ mod schedule_command;
 mod schedules;
 mod services;
 mod state;
+mod target_kind;
 #[cfg(test)]
 mod test_log;
 mod topic_command;
@@ -51,6 +52,7 @@ pub use restore::{RestoreHold, RestoreParams};
 pub use saga_command::SagaCommand;
 pub use schedule_command::{ScheduleChange, ScheduleCommand};
 pub use state::{OperatorDecisions, State};
+pub use target_kind::KindMismatch;
 pub use topic_command::TopicCommand;
 pub use transaction_command::{DriverStep, TransactionCommand};
 pub use wire::{saga_from_bytes, transaction_from_bytes, transaction_to_bytes};

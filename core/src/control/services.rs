@@ -122,7 +122,7 @@ pub(super) fn register(
     decisions::reapply(state, &mut service);
     let secret = (!registration.is_own_secret).then(|| registration.fresh_secret.clone());
     state.services.insert(name.clone(), Arc::new(service));
-    super::topics::record_name_taken(state, name);
+    super::topics::record_name_taken(state, registration);
     recovery::recover(state, name);
     Ok(service_reply(name.clone(), true, secret))
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::{DatabaseState, Formats, Member, RestoreHold, ServiceRecoveries};
@@ -45,6 +45,10 @@ pub struct State {
     /// The same for the names that a service has taken since.
     #[serde(default)]
     pub replaced_topics: OrdMap<ServiceName, Timestamp>,
+    /// The topics and deleted topics that take only [marked](Self::mark_publication) messages. The others take any: they are older
+    /// than [`Formats::V0_4`], or were created by force.
+    #[serde(default)]
+    pub publications_only: OrdSet<ServiceName>,
     /// Who may send to whom, and who may subscribe.
     #[serde(default)]
     pub access: AccessRules,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::requests::CachedReply;
-use super::{Formats, Refusal, State, TopicCommand, decisions, services};
+use super::{Formats, Refusal, Registration, State, TopicCommand, decisions, services};
 use crate::id::ServiceName;
 use crate::registry::{Service, check_subscription};
 use crate::time::Timestamp;
@@ -92,27 +92,46 @@ pub(super) fn remove_subscriptions(state: &mut State, name: &ServiceName) {
 
 /// Remembers that the name was a topic's.
 pub(super) fn record_deleted(state: &mut State, topic: &ServiceName) {
-    if state.formats >= Formats::V0_4 {
-        remember(&mut state.deleted_topics, topic, state.clock);
+    if state.formats >= Formats::V0_4
+        && let Some(forgotten) = remember(&mut state.deleted_topics, topic, state.clock)
+    {
+        state.publications_only.remove(&forgotten);
     }
 }
 
 /// Notes that a new service or topic has the name.
-pub(super) fn record_name_taken(state: &mut State, name: &ServiceName) {
-    if let Some(deleted_at) = state.deleted_topics.remove(name)
-        && state.topic(name).is_none()
-    {
+pub(super) fn record_name_taken(state: &mut State, registration: &Registration) {
+    let name = &registration.name;
+    let is_topic = state.topic(name).is_some();
+    let deleted_at = state.deleted_topics.remove(name);
+    if let Some(deleted_at) = deleted_at.filter(|_| !is_topic) {
         remember(&mut state.replaced_topics, name, deleted_at);
+    }
+
+    // A topic that returns takes what its predecessor took, whose publications may have no mark.
+    if !(is_topic && registration.publications_only) {
+        state.publications_only.remove(name);
+    } else if deleted_at.is_none() {
+        state.publications_only.insert(name.clone());
     }
 }
 
-fn remember(topics: &mut OrdMap<ServiceName, Timestamp>, topic: &ServiceName, deleted_at: Timestamp) {
-    if topics.len() >= MAX_DELETED_TOPICS
-        && let Some(oldest) = topics.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
-    {
-        topics.remove(&oldest);
+/// Returns the topic that had to make room.
+fn remember(
+    topics: &mut OrdMap<ServiceName, Timestamp>,
+    topic: &ServiceName,
+    deleted_at: Timestamp,
+) -> Option<ServiceName> {
+    let mut oldest = None;
+    if topics.len() >= MAX_DELETED_TOPICS {
+        oldest = topics.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone());
     }
+    if let Some(oldest) = &oldest {
+        topics.remove(oldest);
+    }
+
     topics.insert(topic.clone(), deleted_at);
+    oldest
 }
 
 /// Refuses a topic where only a service will do.

@@ -42,6 +42,10 @@ pub fn control(machine: &Machine) -> Result<(), String> {
             ensure(is_service, || format!("{name} subscribes to {topic}, but is not a service"))?;
         }
     }
+    for name in &state.publications_only {
+        let is_topic = state.topic(name).is_some() || state.deleted_topics.contains_key(name);
+        ensure(is_topic, || format!("{name} takes only publications, but is not a topic"))?;
+    }
     for (name, held) in &state.decisions {
         decisions(state.services.get(name).map(|service| &**service), held)
             .map_err(|problem| format!("{name}: {problem}"))?;

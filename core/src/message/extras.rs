@@ -33,6 +33,10 @@ pub struct Extras {
     /// The dead letter that the store discards when it accepts this message. Needs the formats of version 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<MessageId>,
+    /// Set if the message was accepted as a publication: the clock of the control state that said so, in milliseconds. Needs the
+    /// formats of version 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic_as_of: Option<i64>,
 }
 
 /// What the message of a saga carries.

@@ -72,6 +72,12 @@ impl Message {
         extras.topic.as_ref().zip(extras.publication_id)
     }
 
+    /// The clock of the control state in which its target was a topic, if it was accepted as a publication.
+    #[must_use]
+    pub fn topic_as_of(&self) -> Option<Timestamp> {
+        self.extras.as_ref()?.topic_as_of.map(Timestamp::from_millis)
+    }
+
     /// The step, if a saga has sent it.
     #[must_use]
     pub fn saga(&self) -> Option<&SagaExtras> {

@@ -56,6 +56,7 @@ impl<'a> Publication<'a> {
             saga: None,
             strict: false,
             replaces: None,
+            topic_as_of: None,
             schedule: message.schedule().cloned(),
         };
         Self {
@@ -166,10 +167,19 @@ pub fn misdirection(message: &Message, state: &State) -> Option<&'static str> {
     if message.saga().is_some() {
         return Some(TARGET_IS_TOPIC_ERROR);
     }
+    if let Some(mismatch) = state.kind_mismatch(&message.target, message.topic_as_of().is_some()) {
+        return Some(mismatch.as_str());
+    }
 
     let is_inherited = message.created_at < state.topic(&message.target)?.created_at;
     (is_inherited && Publication::new(message, state).subscribers.is_empty())
         .then_some("it is older than its topic, and none of the new subscribers takes it")
+}
+
+/// Whether the message was accepted as a publication, or fanned out as one. Needs the attempts.
+#[must_use]
+pub fn is_publication(record: &Record) -> bool {
+    record.message.topic_as_of().is_some() || copies_of(record).is_some()
 }
 
 /// The subscribers and the ids of their copies; `None` unless the record is a publication that was fanned out. Needs the

@@ -4,6 +4,6 @@
 mod copies;
 mod subscription;
 
-pub use copies::{Publication, copies_of, copy_id, misdirection};
+pub use copies::{Publication, copies_of, copy_id, is_publication, misdirection};
 pub(crate) use subscription::matches_pattern;
 pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};

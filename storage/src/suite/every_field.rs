@@ -51,6 +51,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             keep_reply: true,
             strict: false,
             replaces: None,
+            topic_as_of: Some(now.as_millis()),
             topic: Some(sender),
             publication_id: Some(id),
             saga: "pay".parse().ok().map(|step| SagaExtras {

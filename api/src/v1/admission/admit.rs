@@ -277,6 +277,9 @@ impl<'a> Admission<'a> {
                     message.too_old_at = message.due_at().plus(max_age);
                 }
                 cache.state.apply_ordering(message);
+                if target.is_topic() {
+                    cache.state.mark_publication(message);
+                }
 
                 if target.accepts(&message.message_type) {
                     self.full_subscriber(message, cache).await?
@@ -284,7 +287,13 @@ impl<'a> Admission<'a> {
                     Some(type_rejected(&target, &message.message_type))
                 }
             }
-            None if self.allow_unregistered => None,
+            None if self.allow_unregistered => {
+                // What waits under the name of a deleted topic counts as its publications.
+                if is_publication || cache.state.deleted_topics.contains_key(&message.target) {
+                    cache.state.mark_publication(message);
+                }
+                None
+            }
             None if is_publication => Some(unknown_topic(&message.target)),
             None => Some(unknown_target(&message.target)),
         })

@@ -5,6 +5,7 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
+use hub_core::topic::is_publication;
 
 use super::read::{audited_unless_sender, no_message};
 use crate::extract::Params;
@@ -55,13 +56,19 @@ impl OriginalMessage {
         let (Self::Resent(id) | Self::Replaced(id)) = self;
         let Some(record) = found else {
             // The key of an earlier request can outlive the original.
-            let is_repeat =
-                admission.find_repeats(message.idempotency.as_slice()).await? == [KeyUse::SameBody];
-            return if is_repeat { Ok(()) } else { Err(no_message().message_id(id)) };
+            return reject_unless_repeat(admission, message, no_message().message_id(id)).await;
         };
         let original = &record.message;
 
         check_successor(original, message)?;
+        if let Some(mismatch) =
+            hub.view.with(|state| state.kind_mismatch(&original.target, is_publication(&record)))
+        {
+            let detail =
+                format!("the original cannot be sent again: {}. Send a new message", mismatch.as_str());
+            let rejection = Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id);
+            return reject_unless_repeat(admission, message, rejection).await;
+        }
         message.inherit_from(original);
 
         if let Self::Replaced(id) = self {
@@ -100,6 +107,15 @@ impl OriginalMessage {
         }
         Ok(())
     }
+}
+
+async fn reject_unless_repeat(
+    admission: &Admission<'_>,
+    message: &NewMessage,
+    rejection: Problem,
+) -> Result<(), Problem> {
+    let is_repeat = admission.find_repeats(message.idempotency.as_slice()).await? == [KeyUse::SameBody];
+    if is_repeat { Ok(()) } else { Err(rejection) }
 }
 
 fn check_successor(original: &Message, message: &NewMessage) -> Result<(), Problem> {

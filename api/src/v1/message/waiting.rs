@@ -1,7 +1,7 @@
 //! Why a message is not delivered yet: one sentence, until when, and the command that helps.
 
 use hub_core::breaker;
-use hub_core::control::State;
+use hub_core::control::{KindMismatch, State};
 use hub_core::delivery::{Admission, DeadReason, TransportError, may_call};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
@@ -181,6 +181,13 @@ fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
             format!("the hub has given up: {why}; its saga shows what you can do"),
         )
         .action(command::sagas_get(saga.origin.id));
+    }
+    if KindMismatch::from_error(why).is_some() {
+        let explanation = format!(
+            "the hub has given up: {why}; a replay would end the same way, so send its content to the right target, and \
+             discard it"
+        );
+        return WaitingFor::new("replay", explanation);
     }
     if needs_correction(record) && !record.is_expired_head(now) {
         let explanation = format!(

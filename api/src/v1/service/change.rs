@@ -283,6 +283,7 @@ fn keep_settings(registration: &mut Registration, old: &Service) {
         label: registration.label.take(),
         fresh_secret: Arc::clone(&registration.fresh_secret),
         is_own_secret: registration.is_own_secret,
+        publications_only: registration.publications_only,
         if_revision: registration.if_revision,
         version: old.version.clone(),
         delivery: old.delivery.clone(),

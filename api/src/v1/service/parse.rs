@@ -119,6 +119,7 @@ fn read(
         tags,
         label,
         is_own_secret: own_secret.is_some(),
+        publications_only: false,
         fresh_secret: own_secret.unwrap_or(secret),
         if_revision: None,
     };

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Refusal, Registration, TopicCommand};
+use hub_core::control::{Command, Formats, Refusal, Registration, TopicCommand};
 use hub_core::error::code;
 use hub_core::registry::DeliveryMode;
 use hub_types::topic::{TopicInput, TopicView};
@@ -67,8 +67,10 @@ pub(super) async fn create(
         name_use::check_new_topic(&hub, &topic).await?;
     }
 
-    let registration =
-        Registration { label, ..Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub)) };
+    // The check cannot see the messages that are still on their way to the store.
+    let publications_only = !force && hub.view.with(|state| state.formats >= Formats::V0_4);
+    let registration = Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub));
+    let registration = Registration { label, publications_only, ..registration };
     let changed =
         propose(&hub, &change, "topic.create", name, Command::Register(Box::new(registration))).await?;
     let index = changed.index;

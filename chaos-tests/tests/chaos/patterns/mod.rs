@@ -7,6 +7,7 @@ mod history;
 mod leases;
 mod ledger;
 mod limits;
+mod reused_names;
 mod saga_banks;
 mod sagas;
 mod server;

@@ -3,7 +3,9 @@
 use super::*;
 use crate::breaker::{BreakerOverride, Mode};
 use crate::control::test_log::apply_checked;
-use crate::control::{BreakerChange, BreakerCommand, Command, Machine, Registration, Reply, ServiceChange};
+use crate::control::{
+    BreakerChange, BreakerCommand, Command, KindMismatch, Machine, Registration, Reply, ServiceChange,
+};
 use crate::registry::DeliveryMode::{self, Pull, Push, Topic};
 
 struct Cluster(Machine);
@@ -29,6 +31,19 @@ impl Cluster {
             registration.instances.push(("a".parse().unwrap(), "http://10.0.0.1".into(), 1));
         }
         self.apply(Command::Register(Box::new(registration)))
+    }
+
+    /// Gives the name to a new topic that is created without force.
+    fn replace_by_topic(&mut self, topic: &str) -> Reply {
+        self.apply(Command::Deregister { service: name(topic), force: false });
+
+        let registration = Registration::new(name(topic), Topic, Registration::named(topic).fresh_secret);
+        self.apply(Command::Register(Box::new(Registration { publications_only: true, ..registration })))
+    }
+
+    /// What keeps a message without a mark from this target, and what a publication.
+    fn mismatches(&self, target: &str) -> [Option<KindMismatch>; 2] {
+        [false, true].map(|is_publication| self.0.state.kind_mismatch(&name(target), is_publication))
     }
 
     fn subscribe(&mut self, topic: &str, service: &str) -> Reply {
@@ -147,5 +162,40 @@ fn a_deleted_topic_is_remembered_from_version_0_4_on_until_its_name_is_used_agai
 
         cluster.register("orders", Pull);
         assert!(cluster.0.state.deleted_topics.is_empty());
+    }
+}
+
+#[test]
+fn a_topic_that_takes_only_publications_needs_the_formats_of_version_0_4() {
+    let mut cluster = Cluster::new();
+
+    assert!(matches!(cluster.replace_by_topic("stock"), Reply::Refused(Refusal::Invalid { .. })));
+}
+
+#[test]
+fn a_topic_that_returns_takes_what_it_took_before() {
+    let mut cluster = Cluster::new();
+    cluster.apply(Command::FinishUpgrade(Formats::V0_4));
+
+    for _ in 0..2 {
+        cluster.replace_by_topic("stock");
+        cluster.replace_by_topic("orders");
+
+        assert_eq!(cluster.mismatches("stock"), [Some(KindMismatch::TargetIsTopic), None]);
+        assert_eq!(cluster.mismatches("orders"), [None, None], "its older publications have no mark");
+    }
+}
+
+#[test]
+fn a_service_takes_no_publications_and_a_topic_that_was_forced_takes_everything() {
+    for (mode, expected) in [(Pull, [None, Some(KindMismatch::TargetIsService)]), (Topic, [None, None])] {
+        let mut cluster = Cluster::new();
+        cluster.apply(Command::FinishUpgrade(Formats::V0_4));
+        cluster.replace_by_topic("stock");
+        cluster.apply(Command::Deregister { service: name("stock"), force: false });
+
+        cluster.register("stock", mode);
+
+        assert_eq!(cluster.mismatches("stock"), expected);
     }
 }

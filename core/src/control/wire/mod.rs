@@ -79,6 +79,7 @@ pub(super) const KIND_SNAPSHOT_REPLACED_TOPICS: Kind = 70;
 pub(super) const KIND_SNAPSHOT_DISABLED_SCHEDULES: Kind = 71;
 pub(super) const KIND_SNAPSHOT_ACCESS_RULE: Kind = 72;
 pub(super) const KIND_SNAPSHOT_REVOCATION: Kind = 73;
+pub(super) const KIND_SNAPSHOT_PUBLICATIONS_ONLY: Kind = 74;
 pub(super) const KIND_SNAPSHOT: Kind = 80;
 pub(super) const KIND_SNAPSHOT_MEMBER: Kind = 81;
 pub(super) const KIND_SNAPSHOT_SERVICE: Kind = 82;

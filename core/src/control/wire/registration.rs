@@ -80,6 +80,10 @@ struct RegisterV7 {
 #[derive(Serialize, Deserialize)]
 struct RegisterV8(RegisterV7);
 
+/// A topic that takes only publications.
+#[derive(Serialize, Deserialize)]
+struct RegisterV9(RegisterV7);
+
 impl From<&Registration> for RegisterV1 {
     fn from(registration: &Registration) -> Self {
         Self {
@@ -115,6 +119,7 @@ impl From<RegisterV1> for Registration {
             label: None,
             fresh_secret: register.fresh_secret,
             is_own_secret: false,
+            publications_only: false,
             if_revision: register.if_revision,
         }
     }
@@ -181,6 +186,12 @@ impl From<RegisterV8> for Registration {
     }
 }
 
+impl From<RegisterV9> for Registration {
+    fn from(register: RegisterV9) -> Self {
+        Self { publications_only: true, ..register.0.into() }
+    }
+}
+
 pub(super) fn encode(registration: &Registration) -> Envelope {
     let first = RegisterV1::from(registration);
     let check = HealthCheckV2::from(&registration.health_check);
@@ -200,6 +211,8 @@ pub(super) fn encode(registration: &Registration) -> Envelope {
         let seventh = RegisterV7 { sixth, body: body.into(), label, is_own_secret };
         return if is_strict {
             Envelope::required(KIND_REGISTER, 8, &RegisterV8(seventh))
+        } else if registration.publications_only {
+            Envelope::required(KIND_REGISTER, 9, &RegisterV9(seventh))
         } else if needs_v7 {
             Envelope::required(KIND_REGISTER, 7, &seventh)
         } else {
@@ -237,6 +250,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Option<Registration>, CodecE
         (KIND_REGISTER, 6) => decode_body::<RegisterV6>(body)?.into(),
         (KIND_REGISTER, 7) => decode_body::<RegisterV7>(body)?.into(),
         (KIND_REGISTER, 8) => decode_body::<RegisterV8>(body)?.into(),
+        (KIND_REGISTER, 9) => decode_body::<RegisterV9>(body)?.into(),
         _ => return Ok(None),
     }))
 }

@@ -101,6 +101,7 @@ fn registration() -> Registration {
         label: None,
         fresh_secret: secret(1),
         is_own_secret: false,
+        publications_only: false,
         if_revision: Some(70_000),
     }
 }

@@ -23,6 +23,12 @@ fn register(name: ServiceName, mode: DeliveryMode) -> Command {
     Command::Register(Box::new(Registration::new(name, mode, secret(1))))
 }
 
+/// Since version 0.4.
+fn register_publications_only() -> Command {
+    let registration = Registration::new(topic(), DeliveryMode::Topic, secret(1));
+    Command::Register(Box::new(Registration { publications_only: true, ..registration }))
+}
+
 fn subscribe() -> Command {
     Command::Topic(TopicCommand::Subscribe { topic: topic(), service: name(), subscription: subscription() })
 }
@@ -31,6 +37,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     vec![
         ("register_pull", register(name(), DeliveryMode::Pull)),
         ("register_topic", register(topic(), DeliveryMode::Topic)),
+        ("register_publications_only", register_publications_only()),
         ("topic_subscribe", subscribe()),
         ("topic_unsubscribe", Command::Topic(TopicCommand::Unsubscribe { topic: topic(), service: name() })),
         ("topic_delete", Command::Topic(TopicCommand::Delete { topic: topic() })),
@@ -84,4 +91,13 @@ fn snapshots_with_deleted_topics_are_read() {
     let machine = super::check_snapshot("snapshot_deleted_topics", commands);
 
     assert_eq!(machine.state().deleted_topics[&topic()], at(7));
+}
+
+#[test]
+fn snapshots_with_topics_that_take_only_publications_are_read() {
+    let commands = [Command::FinishUpgrade(Formats::V0_4), register_publications_only()];
+
+    let machine = super::check_snapshot("snapshot_publications_only", commands);
+
+    assert!(machine.state().publications_only.contains(&topic()));
 }

@@ -38,6 +38,7 @@ fn registration(name: ServiceName) -> Registration {
         label: None,
         fresh_secret: "whsec_000000000000000000000000".into(),
         is_own_secret: false,
+        publications_only: false,
         if_revision: None,
     }
 }

@@ -89,6 +89,7 @@ pub(crate) fn registration(name: &str, (id, url): (&str, &str)) -> Registration 
         label: None,
         fresh_secret: format!("whsec_{:032}", 1).into(),
         is_own_secret: false,
+        publications_only: false,
         if_revision: None,
     }
 }

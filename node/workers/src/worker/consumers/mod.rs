@@ -123,11 +123,14 @@ impl ConsumerManager {
     /// Returns the messages that a consumer may get, and the settlements of the others.
     fn screen(&self, service: &Service, taken: Vec<Claimed>) -> (Vec<Claimed>, Vec<Settlement>) {
         let state = self.ports.registry.borrow();
+        let now = self.ports.clock.now();
         let (mut live, mut refused) = (Vec::new(), Vec::new());
 
         for one in taken {
             if let Some(withheld) = state.settlement_if_withheld(&one) {
                 refused.push(withheld);
+            } else if let Some(publication) = state.settlement_if_publication(&one, now) {
+                refused.push(publication);
             } else if one.retry_count > self.allowed_retries(&service.retry, one.message.max_retries) {
                 refused
                     .push(Settlement { urgent: true, ..Settlement::without_attempt(one.claim, EXHAUSTED) });
@@ -146,9 +149,11 @@ impl ConsumerManager {
     ) -> Result<(), StoreError> {
         let settled = self.ports.queue.settle_leases(refused.clone(), deadline).await?;
 
-        let exhausted =
-            refused.iter().zip(settled).filter(|(one, is_settled)| *is_settled && one.outcome == EXHAUSTED);
-        self.log_dead_letters(target, DeadReason::Exhausted, exhausted.count(), None);
+        for (settlement, is_settled) in refused.into_iter().zip(settled) {
+            if is_settled && let SettleOutcome::Dead(reason) = settlement.outcome {
+                self.log_dead_letter(target, reason, settlement.error);
+            }
+        }
         Ok(())
     }
 
@@ -191,22 +196,9 @@ impl ConsumerManager {
         );
     }
 
-    fn log_dead_letters(
-        &self,
-        service: &ServiceName,
-        reason: DeadReason,
-        count: usize,
-        error: Option<Arc<str>>,
-    ) {
-        if count > 0 {
-            // The receiver is gone only while the node stops.
-            let _ = self.dead.send(DeadLetterEvent {
-                service: service.clone(),
-                reason,
-                count: count as u64,
-                error,
-            });
-        }
+    fn log_dead_letter(&self, service: &ServiceName, reason: DeadReason, error: Option<Arc<str>>) {
+        // The receiver is gone only while the node stops.
+        let _ = self.dead.send(DeadLetterEvent { service: service.clone(), reason, count: 1, error });
     }
 }
 
@@ -273,7 +265,7 @@ impl Consumers for ConsumerManager {
             self.count_attempt(summary, attempt.outcome, now);
         }
         if let SettleOutcome::Dead(reason) = settlement.outcome {
-            self.log_dead_letters(target, reason, 1, settlement.error);
+            self.log_dead_letter(target, reason, settlement.error);
         } else if summary.has_ordering_key {
             metrics.key_blocked(target);
         }

@@ -215,3 +215,22 @@ async fn the_poll_wakes_a_consumer_for_a_retry_that_becomes_due() {
     };
     assert_eq!(received.iter().map(|one| one.claim.attempt).collect::<Vec<_>>(), [2]);
 }
+
+#[tokio::test]
+async fn a_publication_waits_while_this_node_lags_and_is_a_dead_letter_once_a_service_is_known_to_have_its_name()
+ {
+    let harness = Harness::new().await;
+    let embedded = &harness.embedded;
+    let mut publication = embedded.message("printer");
+    publication.extras_mut().topic_as_of = Some(embedded.clock.now().as_millis());
+    let id = embedded.accept(publication).await;
+
+    assert_eq!(harness.receive().await, None);
+    let record = embedded.record(id).await;
+    assert_eq!((record.status.is_open(), record.retry_count), (true, 0));
+
+    embedded.clock.advance(LEASE);
+    harness.registry.send_modify(|state| state.clock = embedded.clock.now());
+    assert_eq!(harness.receive().await, None);
+    assert_eq!(embedded.record(id).await.dead_reason.as_deref(), Some("no_target"));
+}

@@ -63,7 +63,7 @@ enum NotStarted {
     Expired,
     Exhausted,
     Released,
-    /// Its saga does not allow it at the moment.
+    /// Its saga does not allow it at the moment, or it is a publication.
     Withheld(Box<Settlement>),
 }
 
@@ -136,6 +136,12 @@ impl AttemptRunner {
             return Err(NotStarted::Released);
         }
         if let Some(settlement) = self.shared.settlement_if_withheld(claimed) {
+            return Err(NotStarted::Withheld(Box::new(settlement)));
+        }
+        if let Some(settlement) = self.shared.settlement_if_publication(claimed) {
+            if let SettleOutcome::Dead(reason) = settlement.outcome {
+                self.dead_letter(slot.target(), reason, settlement.error.clone());
+            }
             return Err(NotStarted::Withheld(Box::new(settlement)));
         }
         if claimed.retry_count > self.allowed_retries(claimed, &service) {

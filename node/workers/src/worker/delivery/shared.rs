@@ -152,6 +152,12 @@ impl Shared {
         self.registry.borrow().settlement_if_withheld(claimed)
     }
 
+    /// The settlement of a publication, which no service may get.
+    pub(super) fn settlement_if_publication(&self, claimed: &Claimed) -> Option<Settlement> {
+        claimed.message.topic_as_of()?;
+        self.registry.borrow().settlement_if_publication(claimed, self.clock.now())
+    }
+
     /// Whether a service may be called, according to the cluster's state and this node's cooldowns.
     pub(super) fn may_call(&self, service: &Service) -> Admission {
         let cooldown_end = self.breakers.cooldown(service).map(|cooldown| cooldown.until);

@@ -254,6 +254,24 @@ async fn the_message_of_a_saga_is_never_published() {
 }
 
 #[tokio::test]
+async fn a_late_message_for_a_service_is_not_published() {
+    let harness = Harness::new(BacklogLimits::NONE).await;
+    let embedded = &harness.embedded;
+    harness.subscribe("a");
+    harness.change(|state| drop(state.publications_only.insert(topic().name)));
+    let late = embedded.accept(embedded.message(TOPIC)).await;
+    let mut publication = embedded.message(TOPIC);
+    publication.extras_mut().topic_as_of = Some(0);
+    let publication = embedded.accept(publication).await;
+
+    harness.run_batch().await;
+
+    assert_eq!(embedded.record(late).await.dead_reason.as_deref(), Some("no_target"));
+    assert_eq!(harness.stored_copies().await, 1);
+    assert_eq!(harness.copies(publication).await[0].message.topic_as_of(), None);
+}
+
+#[tokio::test]
 async fn a_crash_after_half_of_the_copies_stores_each_once_even_without_retries_left() {
     let harness = Harness::new(BacklogLimits::NONE).await;
     ["a", "b", "c", "d"].into_iter().for_each(|name| harness.subscribe(name));

@@ -165,3 +165,17 @@ async fn a_replay_unblocks_a_strict_key_although_older_dead_letters_wait_for_roo
 
     assert_eq!(numbers(&drain(&embedded, SettleOutcome::Delivered).await), [0, 1, 2, 3, 4]);
 }
+
+#[tokio::test]
+async fn a_resend_keeps_the_kind_of_target_that_each_message_was_accepted_for() {
+    let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+    let mut publication = update(&embedded, 0);
+    publication.extras_mut().topic_as_of = Some(0);
+    let ids = [embedded.accept(publication).await, embedded.accept(update(&embedded, 1)).await];
+    drain(&embedded, SettleOutcome::Delivered).await;
+
+    run_job(&embedded, Action::Resend, &ids, BacklogLimits::NONE).await;
+
+    let resent = drain(&embedded, SettleOutcome::Delivered).await;
+    assert_eq!(Vec::from_iter(resent.iter().map(|message| message.topic_as_of().is_some())), [true, false]);
+}

@@ -9,6 +9,7 @@ use hub_core::id::MessageId;
 use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
+use hub_core::topic::is_publication;
 
 use super::Ports;
 
@@ -166,6 +167,9 @@ impl PageRunner<'_> {
             }
         };
         ports.state.borrow().apply_ordering(&mut new);
+        if is_publication(&old) {
+            ports.state.borrow().mark_publication(&mut new);
+        }
 
         match ports.stats.accept(&*ports.store, vec![new], AcceptMode::Each, self.deadline).await?.pop() {
             Some(Ok(_)) => Ok(ItemOutcome::Done),

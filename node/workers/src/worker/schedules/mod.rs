@@ -150,6 +150,9 @@ async fn send(ports: Arc<Ports>, firing: Arc<Firing>, dead: UnboundedSender<Dead
     let store = || async {
         let mut message = firing.to_message(ports.clock.moment(), ports.max_age(target));
         ports.registry.borrow().apply_ordering(&mut message);
+        if firing.definition.is_publication {
+            ports.registry.borrow().mark_publication(&mut message);
+        }
 
         // Later messages of its key would pass a dead letter `backlog_full`.
         let is_strict = message.extras.as_ref().is_some_and(|extras| extras.strict);

@@ -1,6 +1,6 @@
 //! The driver against the real store, in a cluster whose time is a day ahead of the date.
 
-use hub_core::control::ScheduleChange;
+use hub_core::control::{Formats, ScheduleChange};
 use hub_core::limit::{Rate, Rates};
 use hub_core::message::Template;
 use hub_core::port::{BacklogLimits, MessageStore};
@@ -219,4 +219,17 @@ async fn runs_wait_for_the_rate_limit_of_their_sender() {
 
     assert_eq!(fixture.runs().await.len(), 3);
     assert!(fixture.0.ports.clock.instant() >= started + Duration::from_secs(2));
+}
+
+#[tokio::test]
+async fn the_run_of_a_schedule_for_a_topic_is_marked_as_a_publication() {
+    for is_publication in [true, false] {
+        let fixture = Fixture::start(BacklogLimits::NONE).await;
+        fixture.0.control.apply(Command::FinishUpgrade(Formats::V0_4));
+        fixture.put(Definition { is_publication, ..hourly() });
+
+        fixture.pass(HOUR).await;
+
+        assert_eq!(fixture.0.messages().await[0].message.topic_as_of().is_some(), is_publication);
+    }
 }

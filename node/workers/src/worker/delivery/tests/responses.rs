@@ -347,3 +347,17 @@ async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
     assert!(target.requests().is_empty());
     harness.finish().await;
 }
+
+#[tokio::test]
+async fn a_publication_is_not_sent_to_a_service_that_has_the_name_of_its_topic() {
+    let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
+    let harness = Harness::start(Options::default()).await;
+    harness.register(service("orders", &[&target.url]));
+    let mut message = harness.message("orders");
+    message.extras = Some(Extras { topic_as_of: Some(0), ..Extras::default() }.into());
+
+    harness.wait_status(harness.send(message), Status::DeadLetter).await;
+
+    assert!(target.requests().is_empty());
+    harness.finish().await;
+}
