@@ -1,5 +1,7 @@
 //! Messages that are held back: those of transactions, and those that wait for their sender's decision.
 
+use std::sync::atomic::Ordering;
+
 use hub_core::access::Scope;
 use hub_core::control::{Command, DriverStep, Reply, TransactionCommand};
 use hub_core::error::code;
@@ -217,6 +219,41 @@ async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowh
         assert_eq!(rig.call(confirm().admin()).await.expect(200).json()["status"], "pending");
         assert_eq!(rig.call(discard().admin()).await.expect(200).json()["status"], "cancelled");
     }
+}
+
+async fn unknown_transactions_finding(harness: &Harness) -> Option<Value> {
+    let overview = harness.call(Call::get("/api/v1/overview").admin()).await.expect(200).json();
+    let mut findings = overview["findings"].as_array().unwrap().iter();
+    findings.find(|finding| finding["kind"] == "unknown_transactions").cloned()
+}
+
+#[tokio::test]
+async fn the_overview_names_messages_whose_transaction_is_known_nowhere_until_each_is_decided() {
+    let rig = harness().await;
+    let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].clone();
+    let mut messages = Vec::new();
+    for content in [1, 2] {
+        let sent = post(&rig, SEND, message_in(&id, content)).await.expect(202).json();
+        messages.push(sent["id"].as_str().unwrap().to_owned());
+    }
+    post(&rig, &at(&id, "/rollback"), json!({})).await.expect(202);
+    drive(&rig, DriverStep::Settled(id_of(&id)));
+
+    rig.fakes.clock.0.fetch_add(61_000, Ordering::SeqCst);
+    assert_eq!(unknown_transactions_finding(&rig).await, None, "the control state has it");
+    archive(&rig, &id);
+    assert_eq!(unknown_transactions_finding(&rig).await, None, "the archive has it");
+
+    rig.fakes.store.archive.lock().clear();
+    rig.call(Call::post("/api/v1/cluster/resume").admin()).await.expect(200);
+    for (message, left) in messages.iter().zip([2, 1]) {
+        let finding = unknown_transactions_finding(&rig).await.unwrap();
+        assert_eq!((&finding["messages"], &finding["transactions"]), (&json!(left), &json!([id])));
+        assert_eq!(finding["action"], format!("message-hub messages get {message}"));
+
+        rig.call(Call::post(&format!("{SEND}/{message}/discard")).admin()).await.expect(200);
+    }
+    assert_eq!(unknown_transactions_finding(&rig).await, None);
 }
 
 #[tokio::test]

@@ -1359,7 +1359,7 @@ export interface components {
       /**
        * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
        *     `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-       *     `access_denied`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       *     `access_denied`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1382,7 +1382,7 @@ export interface components {
        * @description Since when, if that is known.
        */
       since?: string | null;
-      /** @description With `data_loss`: the committed transactions that are known to have lost a message. */
+      /** @description With `data_loss`: the committed transactions that are known to have lost a message. With `unknown_transactions`: at most 100 of these. */
       transactions?: string[];
       /**
        * Format: date-time

@@ -41,7 +41,7 @@ pub enum Severity {
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
     /// `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `access_denied`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -55,7 +55,7 @@ pub struct Finding {
     pub node: Option<u64>,
     /// How many messages it concerns.
     pub messages: u64,
-    /// With `data_loss`: the committed transactions that are known to have lost a message.
+    /// With `data_loss`: the committed transactions that are known to have lost a message. With `unknown_transactions`: at most 100 of these.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<String>)]
     pub transactions: Vec<TransactionId>,
@@ -292,8 +292,8 @@ fn data_loss_finding(state: &State) -> Option<Finding> {
         ),
     };
     let forgotten = if loss.until.since(loss.since) > transaction::RETENTION {
-        "; transactions that ended over a minute before the failover are not listed, and their messages may be lost, or held again \
-         (`message-hub messages list --status held`)"
+        "; transactions that ended over a minute before the failover are not listed, and their messages may be lost, held again \
+         (the finding `unknown_transactions`), or expired as `never_released` although they were released"
     } else {
         ""
     };

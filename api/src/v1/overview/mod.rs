@@ -3,6 +3,7 @@
 mod access;
 mod findings;
 mod shared_limits;
+mod unknown_transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,6 +121,9 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     find_gone_culprits(&hub, &mut findings).await;
     findings.extend(retry_findings(&hub, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
+    if messages.is_some() {
+        findings.extend(unknown_transactions::finding(&hub, &control.state).await);
+    }
     findings.extend(access::findings(&control.state));
     findings.extend(shared_limits::findings(&hub, &control.state));
     let limits = hub.options.get().backlog;
