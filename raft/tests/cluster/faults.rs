@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::id::NodeId;
 use hub_core::port::{ProposeError, ReadError, Replicator};
-use hub_raft::{ClusterKey, JoinClient, JoinError, JoinRequest};
+use hub_raft::{ClusterKey, GroupOptions, JoinClient, JoinError, JoinRequest, Peers, Profile};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -156,13 +156,20 @@ async fn a_node_that_was_away_for_long_catches_up_by_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_wait_for_an_election_and_are_refused_at_once_when_there_can_be_none() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = three_nodes(dir.path(), |options| options.max_pending = 1).await;
-    let leader = nodes[0].leader().await;
-    let leader = take(&mut nodes, leader);
+    // With short timeouts, a pause of this process could make the last node the leader, which writes at once.
+    let options = |options: &mut GroupOptions| (options.max_pending, options.profile) = (1, Profile::Wan);
+    let mut nodes = three_nodes(dir.path(), options).await;
+    let leader_id = nodes[0].leader().await;
+    let leader = take(&mut nodes, leader_id);
     let last = nodes.remove(0);
     stop_all(nodes).await;
     leader.stop().await;
+
+    // A proposal that went into the old connection may have been written, and would wait for its deadline. This call ends that.
+    assert!(Peers::new(&last.transport).probe_available(vec![leader_id]).await.is_empty());
+    assert_eq!(last.toys.leadership().leader, Some(leader_id));
     assert!(!last.toys.has_lost_majority(), "the leader was heard a moment ago");
+
     // While one proposal waits, there is no room for another.
     let first = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));
     let second = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));
