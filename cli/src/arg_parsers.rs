@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use hub_core::access::Scope;
 use hub_core::parse;
 use hub_types::command::ADDRESS_PLACEHOLDER;
+use serde_json::value::RawValue;
 use url::Url;
 
-use super::Failure;
+use super::{Failure, yaml};
 
 /// The most bytes of a file that is read whole, and of one message in a file. The hub takes no more in a request.
 pub(crate) const MAX_INPUT_BYTES: usize = 16 << 20;
@@ -70,17 +71,21 @@ pub(crate) fn optional_path(typed: Option<&Path>) -> Result<Option<PathBuf>, Fai
 
 /// The content of a file.
 pub(crate) fn read_file(typed: &Path) -> Result<Vec<u8>, Failure> {
+    read_file_up_to(typed, MAX_INPUT_BYTES)
+}
+
+fn read_file_up_to(typed: &Path, max_bytes: usize) -> Result<Vec<u8>, Failure> {
     let found = expand_path(typed)?;
     std::fs::File::open(&found)
-        .and_then(read_bounded)
+        .and_then(|file| read_bounded(file, max_bytes))
         .map_err(|error| Failure::Usage(format!("{}: {error}", found.display())))
 }
 
-fn read_bounded(input: impl std::io::Read) -> std::io::Result<Vec<u8>> {
+fn read_bounded(input: impl std::io::Read, max_bytes: usize) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    input.take(MAX_INPUT_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > MAX_INPUT_BYTES {
-        return Err(std::io::Error::other(format!("is larger than {} MiB", MAX_INPUT_BYTES >> 20)));
+    input.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > max_bytes {
+        return Err(std::io::Error::other(format!("is larger than {} MiB", max_bytes >> 20)));
     }
     Ok(bytes)
 }
@@ -96,11 +101,16 @@ pub(crate) fn text_or_file(argument: &str) -> Result<String, Failure> {
 
 /// The text of a file, or of standard input for `-`.
 pub(crate) fn file_or_stdin(file: &str) -> Result<String, Failure> {
+    file_or_stdin_up_to(file, MAX_INPUT_BYTES)
+}
+
+/// The same for a file that holds more than one request.
+pub(crate) fn file_or_stdin_up_to(file: &str, max_bytes: usize) -> Result<String, Failure> {
     if file != "-" {
-        return read_text(Path::new(file));
+        return decode(file, &read_file_up_to(Path::new(file), max_bytes)?);
     }
-    let bytes =
-        read_bounded(std::io::stdin()).map_err(|error| Failure::Usage(format!("standard input: {error}")))?;
+    let bytes = read_bounded(std::io::stdin(), max_bytes)
+        .map_err(|error| Failure::Usage(format!("standard input: {error}")))?;
     decode("standard input", &bytes)
 }
 
@@ -115,10 +125,44 @@ fn decode(name: impl std::fmt::Display, bytes: &[u8]) -> Result<String, Failure>
 }
 
 /// Checks that an argument is JSON. Returns its text unchanged, without the whitespace around it.
-pub(crate) fn json_text(name: &str, argument: &str) -> Result<Box<serde_json::value::RawValue>, Failure> {
+pub(crate) fn json_text(name: &str, argument: &str) -> Result<Box<RawValue>, Failure> {
     let text = text_or_file(argument)?;
+    let json = if text == argument { parse::json(&text) } else { file_json(&text) };
+
     let file = argument.strip_prefix('@').map(|path| format!(" {path}")).unwrap_or_default();
-    parse::json(&text).map_err(|error| Failure::Usage(format!("{name}{file} is not JSON: {error}")))
+    json.map_err(|error| Failure::Usage(format!("{name}{file} is not JSON: {error}")))
+}
+
+/// The JSON in a file. What goes wrong there differs from what goes wrong in a shell.
+pub(crate) fn file_json(text: &str) -> Result<Box<RawValue>, String> {
+    if text.trim().is_empty() {
+        return Err("it is empty".to_owned());
+    }
+    let hinted = match parse::json(text) {
+        Ok(json) => return Ok(json),
+        Err(hinted) => hinted,
+    };
+
+    // This error counts the empty lines at the start, too.
+    let Err(error) = serde_json::from_str::<&RawValue>(text) else { return Err(hinted) };
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+
+    Err(if yaml::is_first_line(text) {
+        "it looks like YAML".to_owned()
+    } else if is_comment(rest) || rest.starts_with("/*") {
+        format!("line {} has a comment: remove it", error.line())
+    } else {
+        // Keeps the hint that follows the parser's error.
+        let hint = hinted.find(" (").map_or("", |start| &hinted[start..]);
+        format!("{error}{hint}")
+    })
+}
+
+/// Whether a whole line is a comment.
+pub(crate) fn is_comment(line: &str) -> bool {
+    let line = line.trim_start();
+    line.starts_with('#') || line.starts_with("//")
 }
 
 #[cfg(test)]
@@ -147,6 +191,20 @@ mod tests {
         let error = text_or_file(&argument).unwrap_err().to_string();
         assert!(error.contains("0xE9 in line 2") && error.contains(&argument[1..]), "{error}");
         assert_eq!(text_or_file("@/nowhere/at/all").unwrap_err().exit(), super::super::Exit::Usage);
+    }
+
+    #[test]
+    fn a_file_that_is_not_json_gets_its_true_cause() {
+        for (text, cause) in [
+            ("\n", "it is empty"),
+            ("name: stock\n", "it looks like YAML"),
+            ("# stock\n{}", "line 1 has a comment: remove it"),
+            ("\n{\"a\": 1 /* one */}", "line 2 has a comment: remove it"),
+            ("\n\n{'a': 1}", "line 3 column 2 (JSON needs double quotes: \")"),
+        ] {
+            let error = file_json(text).unwrap_err();
+            assert!(error.ends_with(cause), "{text:?}: {error}");
+        }
     }
 
     #[test]

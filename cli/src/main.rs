@@ -22,6 +22,7 @@ mod config;
 mod context;
 mod context_file;
 mod dead_letters;
+mod definition;
 mod dev;
 mod dev_screen;
 mod dev_settings;
@@ -52,6 +53,7 @@ mod topics;
 mod transactions;
 mod unregistered;
 mod watch;
+mod yaml;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -11,12 +11,18 @@ use crate::output;
 pub(crate) struct NameUse {
     pub(crate) depth: usize,
     pub(crate) open_sagas: usize,
+    dead_letters: usize,
     schedules: Vec<String>,
 }
 
 impl NameUse {
     pub(crate) async fn read(client: &Client, name: &str) -> Result<Self, Error> {
         client.send(Call::get(format!("/api/v1/services/{name}/backlog"))).await?.json()
+    }
+
+    /// Whether messages, dead letters or sagas wait for the name.
+    pub(crate) const fn has_work(&self) -> bool {
+        self.depth > 0 || self.dead_letters > 0 || self.open_sagas > 0
     }
 }
 

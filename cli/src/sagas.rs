@@ -4,7 +4,6 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName, StepName};
-use hub_core::parse;
 use hub_core::saga::{Status, StuckReason};
 use hub_devtools::pluralize;
 use message_hub_client::{Answer, Call, Client, Error, push_query};
@@ -15,7 +14,7 @@ use super::args::ClientArgs;
 use super::messages::{PageArgs, with_wait};
 use super::output::Column;
 use super::pages::read_all;
-use super::{Exit, Failure, Output, arg_parsers, completers, output, time_args};
+use super::{Exit, Failure, Output, completers, definition, output, time_args};
 
 const BASE: &str = "/api/v1/sagas";
 
@@ -79,7 +78,7 @@ enum Command {
     /// Start a saga.
     #[command(after_help = EXAMPLE)]
     Start {
-        /// Its definition, as JSON; - reads standard input.
+        /// Its definition, as JSON or YAML; - reads standard input.
         #[arg(long, short = 'f', value_name = "FILE|-")]
         file: String,
         /// Wait for its end, for up to 1m. Exit code 1 if it was compensated, 4 if it is still open.
@@ -160,10 +159,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     let call = match args.command {
         Command::Start { file, wait, idempotency_key } => {
-            let definition = parse::json(&arg_parsers::file_or_stdin(&file)?)
-                .map_err(|error| Failure::Usage(format!("{file} is not JSON: {error}")))?;
-            let call =
-                with_wait(Call::post(BASE).json(definition.get().to_owned()).key(idempotency_key), wait);
+            let call = with_wait(Call::post(BASE).json(definition::read(&file)?).key(idempotency_key), wait);
             let response = client.send(call).await.map_err(Failure::Idempotent)?;
             show(output, &response)?;
             return if wait.is_some() { require_completed(&response) } else { Ok(()) };

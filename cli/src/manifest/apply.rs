@@ -8,12 +8,13 @@ use message_hub_client::{Call, Client, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::file::{Manifest, ServiceEntry};
+use super::file::{self, Manifest, ServiceEntry};
 use super::plan::{self, ChangeAction, DesiredSchedule, DesiredService, PlannedChange, ResourceKind};
 use super::registry::{RegisteredService, Registry};
 use super::{Fields, secrets};
 use crate::args::ClientArgs;
 use crate::name_use::NameUse;
+use crate::yaml::Parsed;
 use crate::{Exit, Failure, Output, arg_parsers, output, schedules};
 
 const REGISTER: &str = "/api/v1/services/register";
@@ -40,11 +41,15 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let invalid = |error: String| Failure::Usage(format!("{}: {error}", args.file));
-    let mut manifest = Manifest::parse(&arg_parsers::file_or_stdin(&args.file)?).map_err(invalid)?;
+    let text = arg_parsers::file_or_stdin_up_to(&args.file, file::MAX_BYTES)?;
+    let Parsed { value: mut manifest, warnings } = Manifest::parse(&text).map_err(invalid)?;
     let folder = Path::new(&args.file).parent().unwrap_or_else(|| Path::new(""));
     for (name, service) in &mut manifest.services {
         secrets::resolve(&mut service.settings, folder)
             .map_err(|error| invalid(format!("services.{name}.{error}")))?;
+    }
+    for warning in warnings {
+        output::note(&format!("warning: {}: {warning}", args.file));
     }
 
     let client = args.client.client()?;
@@ -59,13 +64,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let desired = preview_schedule(&client, name, fields.clone(), manifest.label.as_deref()).await;
         schedules.push(desired.inspect_err(|_| output::note(&format!("{}: schedules.{name}:", args.file)))?);
     }
-    let mut changes = plan::upserts(&manifest, services, schedules, &registry).map_err(invalid)?;
+    let mut changes = plan::upserts(&manifest, &services, &schedules, &registry).map_err(invalid)?;
     if args.prune {
         changes.extend(plan::deletions(&manifest, &registry).map_err(invalid)?);
     }
 
     show(args.client.output(), &changes)?;
     warn_of_unused_rules(&manifest, &registry);
+    warn_of_refused_runs(&manifest, &services, &registry, &changes);
+    warn_of_names_in_use(&client, &changes).await;
 
     let deletions: Vec<_> = changes.iter().filter(|change| change.action == ChangeAction::Delete).collect();
     for change in
@@ -152,6 +159,45 @@ fn warn_of_unused_rules(manifest: &Manifest, registry: &Registry) {
         let is_declared = manifest.services.contains_key(name) || manifest.topics.contains(name);
         if !is_declared && !registry.services.contains_key(name) && !registry.topics.contains_key(name) {
             output::note(&format!("warning: access.{name}: no service or topic has this name yet"));
+        }
+    }
+}
+
+/// A schedule that stays as it is needs no call, so nothing refuses it if its target stops taking its type.
+fn warn_of_refused_runs(
+    manifest: &Manifest,
+    services: &[DesiredService],
+    registry: &Registry,
+    changes: &[PlannedChange],
+) {
+    for (name, schedule) in &registry.schedules {
+        let is_changed = changes
+            .iter()
+            .any(|change| change.kind == ResourceKind::Schedule && change.name == name.as_str());
+        let is_declared = manifest.schedules.contains_key(name);
+        let has_declared_target = services
+            .iter()
+            .any(|desired| schedule.message_text("target_service") == Some(desired.service.name.as_str()));
+
+        if !is_changed
+            && (is_declared || has_declared_target)
+            && let Err(cause) = plan::check_message_type(schedule, services, registry)
+        {
+            output::note(&format!("warning: the schedule {name}: {cause}"));
+        }
+    }
+}
+
+/// Only the hub knows whether the work under the name of a new topic is meant for a service, and creating one has no dry run.
+async fn warn_of_names_in_use(client: &Client, changes: &[PlannedChange]) {
+    let is_new_topic =
+        |change: &&PlannedChange| change.kind == ResourceKind::Topic && change.action == ChangeAction::Create;
+
+    for PlannedChange { name, .. } in changes.iter().filter(is_new_topic) {
+        if NameUse::read(client, name).await.is_ok_and(|found| found.has_work()) {
+            output::note(&format!(
+                "warning: messages or sagas wait for {name}. The hub refuses the new topic, unless they are the publications of a deleted one"
+            ));
         }
     }
 }

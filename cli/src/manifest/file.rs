@@ -1,31 +1,35 @@
 //! The format of a manifest. The hub checks the settings of its services and schedules, so they have no types here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use hub_core::access::AccessRule;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::{TargetUrl, check_subscription, is_short_text};
 use hub_core::topic::Subscription;
+use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::Fields;
+use super::{Fields, secrets};
+use crate::yaml::{self, Parsed};
 
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+/// The most bytes of a manifest. An export with all the schedules that a cluster takes has about a tenth of that.
+pub(super) const MAX_BYTES: usize = 1 << 30;
+
+#[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct Manifest {
     /// Marks everything in the file, so that `--prune` knows what was removed from it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) label: Option<String>,
-    #[serde(skip_serializing_if = "BTreeSet::is_empty", deserialize_with = "or_default")]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) topics: BTreeSet<ServiceName>,
-    #[serde(deserialize_with = "entries")]
     pub(super) services: BTreeMap<ServiceName, ServiceEntry>,
     /// The bodies that set them.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) schedules: BTreeMap<ScheduleName, Fields>,
     /// By the name of the service or the topic, which may belong to another file.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "entries")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) access: BTreeMap<ServiceName, AccessRule>,
 }
 
@@ -50,20 +54,33 @@ pub(super) struct SubscriptionFilters {
 
 impl Manifest {
     /// Reads a manifest, and checks what does not depend on the cluster.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        // `no` and `007` stay text. An error quotes no line, because a line may hold a secret.
-        let options = serde_saphyr::options! {
-            strict_booleans: true,
-            leading_zero_numbers_as_strings: true,
-            with_snippet: false,
-            // Any number of services may share one anchor.
-            budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-        };
-        let manifest: Option<Self> =
-            serde_saphyr::from_str_with_options(text, options).map_err(|error| describe(&error, text))?;
-        let manifest = manifest.unwrap_or_default();
+    pub(super) fn parse(text: &str) -> Result<Parsed<Self>, String> {
+        let Parsed { value: documents, warnings } = yaml::parse(text, secrets::is_secret)?;
+
+        let mut manifest = Self::default();
+        for document in documents {
+            manifest.add(document)?;
+        }
         manifest.check()?;
-        Ok(manifest)
+        Ok(Parsed { value: manifest, warnings })
+    }
+
+    /// Adds a further document of the same file.
+    fn add(&mut self, document: Self) -> Result<(), String> {
+        let Self { label, topics, services, schedules, access } = document;
+        if let (Some(first), Some(second)) = (&self.label, &label)
+            && first != second
+        {
+            return Err(format!(
+                "its documents have the labels {first} and {second}: give each label its own file"
+            ));
+        }
+
+        self.label = self.label.take().or(label);
+        self.topics.extend(topics);
+        add_entries("services", &mut self.services, services)?;
+        add_entries("schedules", &mut self.schedules, schedules)?;
+        add_entries("access", &mut self.access, access)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -108,6 +125,43 @@ impl Manifest {
     }
 }
 
+/// Not derived, because serde can only ignore all unknown keys, or none.
+impl<'de> Deserialize<'de> for Manifest {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(ManifestVisitor)
+    }
+}
+
+struct ManifestVisitor;
+
+impl<'de> Visitor<'de> for ManifestVisitor {
+    type Value = Manifest;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a manifest")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Manifest, A::Error> {
+        const KEYS: &[&str] = &["label", "topics", "services", "schedules", "access", "x-…"];
+
+        // A key without a value, such as `topics:`, is an empty one.
+        let mut manifest = Manifest::default();
+        while let Some(key) = map.next_key::<String>()? {
+            match key.as_str() {
+                "label" => manifest.label = map.next_value()?,
+                "topics" => manifest.topics = map.next_value::<Option<_>>()?.unwrap_or_default(),
+                "services" => manifest.services = or_defaults(map.next_value()?),
+                "schedules" => manifest.schedules = map.next_value::<Option<_>>()?.unwrap_or_default(),
+                "access" => manifest.access = or_defaults(map.next_value()?),
+                // A place for anchors, as in Compose files.
+                _ if key.starts_with("x-") => _ = map.next_value::<IgnoredAny>()?,
+                _ => return Err(A::Error::unknown_field(&key, KEYS)),
+            }
+        }
+        Ok(manifest)
+    }
+}
+
 impl ServiceEntry {
     /// The ids of the instances in valid settings; `None` if the file leaves it to the instances to register.
     pub(super) fn instance_ids(&self) -> Option<BTreeSet<String>> {
@@ -139,30 +193,25 @@ impl SubscriptionFilters {
     }
 }
 
-/// The parser's error, and two causes that it does not show: a bare cron expression, and text from a web page.
-fn describe(error: &serde_saphyr::Error, text: &str) -> String {
-    let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-    let message = message
-        .replace("mapping start", "entries such as `name: value`")
-        .replace("sequence start", "a list such as `[a, b]`");
-    if let Some(index) = text.lines().position(|line| line.contains("cron: *") || line.contains("cron: @")) {
-        return format!("{message}; put the cron expression of line {} in quotes", index + 1);
+fn add_entries<K: Ord + fmt::Display, V>(
+    section: &str,
+    entries: &mut BTreeMap<K, V>,
+    further: BTreeMap<K, V>,
+) -> Result<(), String> {
+    if let Some(name) = further.keys().find(|name| entries.contains_key(name)) {
+        return Err(format!("{section}.{name} is in two documents: keep one"));
     }
-    match text.lines().position(|line| line.contains('\u{a0}')) {
-        Some(index) => format!("{message}; line {} has a non-breaking space", index + 1),
-        None => message,
-    }
+    entries.extend(further);
+    Ok(())
 }
 
-/// Reads a key without a value, such as `topics:`, as an empty one.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
-    Option::deserialize(from).map(Option::unwrap_or_default)
+/// Takes a map without a value, and each such entry of it, as an empty one.
+fn or_defaults<T: Default>(entries: Option<BTreeMap<ServiceName, Option<T>>>) -> BTreeMap<ServiceName, T> {
+    entries.into_iter().flatten().map(|(name, entry)| (name, entry.unwrap_or_default())).collect()
 }
 
-/// The same for a map and each of its entries.
 fn entries<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<BTreeMap<ServiceName, T>, D::Error> {
-    let entries: BTreeMap<ServiceName, Option<T>> = or_default(from)?;
-    Ok(entries.into_iter().map(|(name, entry)| (name, entry.unwrap_or_default())).collect())
+    Option::deserialize(from).map(or_defaults)
 }

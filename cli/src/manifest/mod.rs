@@ -3,6 +3,7 @@
 pub(super) mod apply;
 pub(super) mod export;
 mod file;
+mod limits;
 mod plan;
 mod registry;
 mod secrets;

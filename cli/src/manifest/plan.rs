@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::file::{Manifest, SubscriptionFilters};
 use super::registry::{RegisteredSchedule, RegisteredService, Registry};
-use super::{Fields, secrets};
+use super::{Fields, limits, secrets};
 use crate::access::rule_path;
 
 /// A service of the manifest that the hub has checked.
@@ -68,10 +68,12 @@ struct FieldChange {
 /// What to create and to update.
 pub(super) fn upserts(
     manifest: &Manifest,
-    services: Vec<DesiredService>,
-    schedules: Vec<DesiredSchedule>,
+    services: &[DesiredService],
+    schedules: &[DesiredSchedule],
     registry: &Registry,
 ) -> Result<Vec<PlannedChange>, String> {
+    limits::check(manifest, schedules.iter().map(|desired| &desired.schedule), registry)?;
+
     // Rules go first: no new target is ever without its rule, and they decide about subscriptions and schedules.
     let mut changes = upsert_rules(manifest, registry)?;
     let rules = registry.access.iter().chain(&manifest.access);
@@ -82,12 +84,16 @@ pub(super) fn upserts(
             return Err(format!("topics: {name} is the name of a registered service"));
         }
         let old = registry.topics.get(name);
+        if old.is_none() {
+            check_new_topic(name, registry)?;
+        }
+
         let new = TopicInput { label: manifest.label.clone().or_else(|| old?.label.clone()) };
         let old = old.map(|old| json!(TopicInput { label: old.label.clone() }));
         let call = Call::put(format!("/api/v1/topics/{name}")).json(json!(new).to_string());
         changes.extend(upsert(ResourceKind::Topic, name, old.as_ref(), &json!(new), vec![call]));
     }
-    changes.extend(services.into_iter().filter_map(|desired| upsert_service(desired, registry)));
+    changes.extend(services.iter().filter_map(|desired| upsert_service(desired, registry)));
     for (service, entry) in &manifest.services {
         for (topic, filters) in &entry.subscriptions {
             let registered = registry.topics.get(topic);
@@ -117,16 +123,48 @@ pub(super) fn upserts(
     for DesiredSchedule { put, schedule } in schedules {
         let name = &schedule.name;
         let locate = |error: String| format!("schedules.{name}.message: {error}");
-        check_target(&schedule, manifest, registry).map_err(locate)?;
+        check_target(schedule, manifest, registry).map_err(locate)?;
 
         let old = registry.schedules.get(name).map(comparable_schedule);
-        let new = comparable_schedule(&schedule);
-        if let Some(change) = upsert(ResourceKind::Schedule, name, old.as_ref(), &new, vec![put]) {
-            check_access(&schedule, &rules).map_err(locate)?;
+        let new = comparable_schedule(schedule);
+        if let Some(change) = upsert(ResourceKind::Schedule, name, old.as_ref(), &new, vec![put.clone()]) {
+            check_access(schedule, &rules).map_err(locate)?;
+            check_message_type(schedule, services, registry).map_err(locate)?;
             changes.push(change);
         }
     }
     Ok(changes)
+}
+
+/// What a schedule sends to a service must not become a publication.
+fn check_new_topic(name: &ServiceName, registry: &Registry) -> Result<(), String> {
+    let sends_there =
+        |schedule: &&RegisteredSchedule| schedule.message_text("target_service") == Some(name.as_str());
+
+    match registry.schedules.values().find(sends_there) {
+        Some(RegisteredSchedule { name: schedule, .. }) => {
+            Err(format!("topics: the schedule {schedule} sends to a service named {name}: delete it first"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The hub cannot check the types of a target that the same manifest may change.
+pub(super) fn check_message_type(
+    schedule: &RegisteredSchedule,
+    services: &[DesiredService],
+    registry: &Registry,
+) -> Result<(), String> {
+    let Some(name) = schedule.message_text("target_service") else { return Ok(()) };
+    let message_type = schedule.message_text("message_type").unwrap_or_default();
+
+    let mut all = services.iter().map(|desired| &desired.service).chain(registry.services.values());
+    if all.find(|service| service.name.as_str() == name).is_some_and(|target| !target.accepts(message_type)) {
+        return Err(format!(
+            "{name} does not take messages of type {message_type:?}: see its `message_types`"
+        ));
+    }
+    Ok(())
 }
 
 fn upsert_rules(manifest: &Manifest, registry: &Registry) -> Result<Vec<PlannedChange>, String> {
@@ -178,6 +216,11 @@ fn check_target(
         && !registry.topics.contains_key(&name)
     {
         return Err(format!("no topic is named {name}: add it to `topics`"));
+    }
+    if let Some(name) = target(&settings, "topic")
+        && schedule.keeps_reply()
+    {
+        return Err(format!("remove keep_reply: {name} is a topic, and a publication has no reply"));
     }
     if let Some(name) = target(&settings, "target_service")
         && !manifest.services.contains_key(&name)
@@ -267,11 +310,11 @@ pub(super) fn deletions(manifest: &Manifest, registry: &Registry) -> Result<Vec<
     Ok(changes)
 }
 
-fn upsert_service(desired: DesiredService, registry: &Registry) -> Option<PlannedChange> {
+fn upsert_service(desired: &DesiredService, registry: &Registry) -> Option<PlannedChange> {
     let DesiredService { registration, service: new } = desired;
     let name = &new.name;
     let old = registry.services.get(name);
-    let mut calls = vec![registration];
+    let mut calls = vec![registration.clone()];
     // A registration only adds instances, unless it changes the mode.
     if let Some(old) = old.filter(|_| new.has("/delivery/mode", "push")) {
         let removed = old.instances.iter().filter(|old| new.instances.iter().all(|new| new.id != old.id));
@@ -280,7 +323,7 @@ fn upsert_service(desired: DesiredService, registry: &Registry) -> Option<Planne
                 .map(|instance| Call::delete(format!("/api/v1/services/{name}/instances/{}", instance.id))),
         );
     }
-    upsert(ResourceKind::Service, name, old.map(comparable).as_ref(), &comparable(&new), calls)
+    upsert(ResourceKind::Service, name, old.map(comparable).as_ref(), &comparable(new), calls)
 }
 
 fn comparable(service: &RegisteredService) -> Value {
@@ -349,7 +392,10 @@ fn flatten(object: &Value) -> Fields {
     for (name, value) in object.as_object().into_iter().flatten() {
         match value {
             Value::Null => {}
-            // In the content of a message, a null is a value.
+            // In content and metadata, a null is a value.
+            Value::Object(fields) if name == "metadata" && !fields.is_empty() => {
+                flat.extend(fields.iter().map(|(inner, value)| (format!("{name}.{inner}"), value.clone())));
+            }
             Value::Object(fields) if !fields.is_empty() && name != "content" => {
                 flat.extend(
                     flatten(value).into_iter().map(|(inner, value)| (format!("{name}.{inner}"), value)),

@@ -79,6 +79,20 @@ pub(super) struct RegisteredSchedule {
 }
 
 impl RegisteredSchedule {
+    /// The service to which it belongs.
+    pub(super) fn sender(&self) -> &str {
+        self.message_text("sender_service").unwrap_or_default()
+    }
+
+    /// A field of its message.
+    pub(super) fn message_text(&self, field: &str) -> Option<&str> {
+        self.fields["message"][field].as_str()
+    }
+
+    pub(super) fn keeps_reply(&self) -> bool {
+        self.fields["message"]["keep_reply"] == true
+    }
+
     /// The settings that differ from their defaults.
     pub(super) fn settings(&self) -> Fields {
         differing(
@@ -137,6 +151,11 @@ impl RegisteredService {
     /// Whether the setting at this JSON pointer has this value.
     pub(super) fn has(&self, pointer: &str, value: &str) -> bool {
         self.fields.pointer(pointer).is_some_and(|found| found == value)
+    }
+
+    pub(super) fn accepts(&self, message_type: &str) -> bool {
+        let types = self.fields["message_types"].as_array();
+        types.is_none_or(|types| types.is_empty() || types.iter().any(|taken| taken == message_type))
     }
 
     /// The settings that differ from their defaults, as a registration takes them.

@@ -26,10 +26,34 @@ pub(super) fn resolve(settings: &mut Fields, folder: &Path) -> Result<(), String
     if let Some(secret) = settings.get_mut("signing_secret") {
         *secret = read(secret, folder).map_err(|error| format!("signing_secret: {error}"))?;
     }
-    for (field, value) in headers(settings).filter(|(_, value)| value.is_object()) {
-        *value = read(value, folder).map_err(|error| format!("{field}: {error}"))?;
+
+    for (field, value) in headers(settings) {
+        if value.is_object() {
+            *value = read(value, folder).map_err(|error| format!("{field}: {error}"))?;
+        } else if value.as_str().is_some_and(has_placeholder) {
+            // The difference hides the value, so nobody would notice.
+            return Err(format!(
+                "{field}: variables are not replaced: write {{env: NAME}} or {{file: PATH}} for the whole value"
+            ));
+        }
     }
     Ok(())
+}
+
+/// Whether these keys of a manifest lead to a secret. There, `!env NAME` is read as `{env: NAME}`, and `!file` likewise.
+pub(super) fn is_secret(keys: &[&str]) -> bool {
+    match keys {
+        ["services", _, "signing_secret"] => true,
+        ["services", _, section, "headers", _] => HEADER_SECTIONS.contains(section),
+        _ => false,
+    }
+}
+
+/// Whether a shell or a template engine should have replaced a part of it.
+fn has_placeholder(text: &str) -> bool {
+    [("${", "}"), ("$(", ")"), ("{{", "}}")]
+        .into_iter()
+        .any(|(start, end)| text.split_once(start).is_some_and(|(_, rest)| rest.contains(end)))
 }
 
 /// Replaces the value of each header.

@@ -1,11 +1,19 @@
-//! Reading manifests, and what pruning selects.
+//! Reading manifests, what a plan refuses, and what pruning selects.
 
+use std::path::Path;
+
+use message_hub_client::Call;
 use serde_json::{Value, from_value, json};
 
 use super::export::{leave_out_inexact, to_manifest};
 use super::file::Manifest;
-use super::plan;
-use super::registry::Registry;
+use super::plan::{self, DesiredSchedule, DesiredService};
+use super::registry::{RegisteredSchedule, Registry};
+use super::secrets;
+
+fn parse(text: &str) -> Result<Manifest, String> {
+    Manifest::parse(text).map(|parsed| parsed.value)
+}
 
 fn service(name: &str, label: Option<&str>) -> Value {
     json!({"name": name, "label": label, "revision": 1, "instances": []})
@@ -25,7 +33,7 @@ fn registry() -> Registry {
 }
 
 fn pruned(text: &str) -> Result<Vec<String>, String> {
-    let changes = plan::deletions(&Manifest::parse(text)?, &registry())?;
+    let changes = plan::deletions(&parse(text)?, &registry())?;
     Ok(changes.iter().map(ToString::to_string).collect())
 }
 
@@ -58,7 +66,11 @@ fn a_mistake_is_refused_with_its_place() {
         ("label: a\nservice: {}", "line 2"),
         ("services:\n  a: {}\n  a: {}", "line 3"),
         ("services:\n  Not A Name: {}", "line 2"),
-        ("topics: [a]\n---\ntopics: [b]", "document"),
+        ("services: {a: }\n---\nservices: {a: }", "services.a is in two documents"),
+        ("label: a\n---\nlabel: b", "the labels a and b"),
+        ("topics: [a]\n---\n\ntopic: [b]", "line 4"),
+        ("services: {a: {metadata: {phone: +15550100}}}", "services.a.metadata.phone"),
+        ("services: {a: {url: !env URL}}", "line 1: tags"),
         ("label:\u{a0}a", "line 1 has a non-breaking space"),
         ("services: {a: {subscriptions: [t]}}", "`name: value` at line 1"),
         ("topics: a", "`[a, b]` at line 1"),
@@ -69,7 +81,7 @@ fn a_mistake_is_refused_with_its_place() {
             "services.a.subscriptions.t.metadata.region",
         ),
     ] {
-        let error = Manifest::parse(text).unwrap_err();
+        let error = parse(text).unwrap_err();
         assert!(error.contains(place), "{text:?}: {error}");
     }
 }
@@ -79,7 +91,7 @@ fn words_and_codes_that_look_like_other_types_stay_text() {
     let text = "services: {a: {tags: [no, on, 007], subscriptions: {t: {metadata: {v: [1.10, true]}}}}}";
     let expected =
         json!({"tags": ["no", "on", "007"], "subscriptions": {"t": {"metadata": {"v": ["1.10", "true"]}}}});
-    assert_eq!(json!(Manifest::parse(text).unwrap())["services"]["a"], expected);
+    assert_eq!(json!(parse(text).unwrap())["services"]["a"], expected);
 }
 
 #[test]
@@ -103,13 +115,13 @@ fn an_export_reads_back_unchanged_whatever_its_texts_hold() {
     let mut odd = service("123", None);
     odd["metadata"] = texts.iter().map(|text| (*text, *text)).collect();
     let manifest = to_manifest(&Registry::new(vec![from_value(odd).unwrap()], Vec::new()), None);
-    assert_eq!(Manifest::parse(&serde_saphyr::to_string(&manifest).unwrap()).unwrap(), manifest);
+    assert_eq!(parse(&serde_saphyr::to_string(&manifest).unwrap()).unwrap(), manifest);
 }
 
 #[test]
 fn many_services_share_their_settings_through_one_anchor() {
     let aliases: String = (0..200).map(|number| format!("  s{number}: {{<<: *shared}}\n")).collect();
-    let manifest = Manifest::parse(&format!("services:\n  a: &shared {{tags: [x]}}\n{aliases}")).unwrap();
+    let manifest = parse(&format!("services:\n  a: &shared {{tags: [x]}}\n{aliases}")).unwrap();
     assert_eq!(json!(manifest)["services"]["s199"], json!({"tags": ["x"]}));
 }
 
@@ -124,4 +136,168 @@ fn an_inexact_entry_stops_only_the_export_of_its_own_label() {
     assert!(leave_out_inexact(&mut own, &registry).is_err());
     assert!(leave_out_inexact(&mut all, &registry).is_ok());
     assert_eq!((all.services.get(&mail), all.services.len()), (None, registry.services.len() - 1));
+}
+
+#[test]
+fn documents_and_a_place_for_anchors_read_like_one_plain_file() {
+    let plain = parse("label: shop\ntopics: [a, b]\nservices: {c: {tags: [x]}, d: }").unwrap();
+
+    for text in [
+        "---\nlabel: shop\ntopics: [a, b]\nservices: {c: {tags: [x]}, d: }\n---\n# end\n",
+        "topics: [a]\nservices: {c: {tags: [x]}}\n---\n---\nlabel: shop\ntopics: [a, b]\nservices: {d: }\n...\n",
+        "x-defaults: &shared {tags: [x]}\nlabel: shop\ntopics: [a, b]\nservices: {c: {<<: *shared}, d: }",
+    ] {
+        assert_eq!(parse(text).unwrap(), plain, "{text:?}");
+    }
+}
+
+#[test]
+fn a_code_needs_no_quotes_where_only_text_can_stand() {
+    let text = "label: 2026_01\nservices: {a: {subscriptions: {t: {metadata: {phone: [+15550100, 1.10]}}}}}";
+    let parsed = Manifest::parse(text).unwrap();
+
+    assert_eq!(parsed.warnings, [""; 0]);
+    assert_eq!(
+        json!(parsed.value)["services"]["a"]["subscriptions"]["t"]["metadata"]["phone"][0],
+        "+15550100"
+    );
+}
+
+#[test]
+fn a_secret_may_name_its_source_with_a_tag() {
+    assert_eq!(
+        parse("services: {a: {signing_secret: !env A, delivery: {headers: {B: !file b}}}}").unwrap(),
+        parse("services: {a: {signing_secret: {env: A}, delivery: {headers: {B: {file: b}}}}}").unwrap()
+    );
+}
+
+#[test]
+fn a_header_with_a_variable_is_refused_without_its_value() {
+    let resolve = |value: &str| {
+        let mut settings = from_value(json!({"delivery": {"headers": {"X-Key": value}}})).unwrap();
+        secrets::resolve(&mut settings, Path::new(""))
+    };
+
+    for value in ["${KEY}", "Bearer ${key}", "$(cat key)", "{{ .Values.key }}"] {
+        let error = resolve(value).unwrap_err();
+        assert!(error.starts_with("delivery.headers.X-Key: ") && !error.contains(value), "{error}");
+    }
+    assert_eq!(resolve("pa$$w${rd"), Ok(()));
+}
+
+fn schedule(name: &str, message: &Value) -> RegisteredSchedule {
+    from_value(json!({"name": name, "message": message})).unwrap()
+}
+
+/// The changes for a manifest, if the hub previews each entry as it is written.
+fn planned(manifest: &Value, registry: &Registry) -> Result<Vec<String>, String> {
+    let manifest = parse(&manifest.to_string())?;
+    let services = manifest.services.iter().map(|(name, entry)| {
+        let mut fields = service(name.as_str(), None);
+        fields.as_object_mut().unwrap().extend(entry.settings.clone());
+        DesiredService { registration: Call::post("/"), service: from_value(fields).unwrap() }
+    });
+    let schedules = manifest.schedules.iter().map(|(name, fields)| DesiredSchedule {
+        put: Call::put("/"),
+        schedule: schedule(name.as_str(), &fields["message"]),
+    });
+
+    let changes = plan::upserts(&manifest, &Vec::from_iter(services), &Vec::from_iter(schedules), registry)?;
+    Ok(changes.iter().map(ToString::to_string).collect())
+}
+
+/// The entries `n0`, `n1` and so on.
+fn numbered(count: usize, entry: &Value) -> Value {
+    (0..count).map(|number| (format!("n{number}"), entry.clone())).collect()
+}
+
+#[test]
+fn a_schedule_needs_a_type_that_its_target_takes_once_the_file_is_applied() {
+    let stock = json!({"name": "stock", "revision": 1, "instances": [], "message_types": ["old"]});
+    let registry = Registry::new(vec![from_value(stock).unwrap()], Vec::new());
+    let changed = json!({"stock": {"message_types": ["new"]}});
+
+    for (services, taken, refused) in [(json!({}), "old", "new"), (changed, "new", "old")] {
+        let plan = |message_type| {
+            let message = json!({"target_service": "stock", "message_type": message_type});
+            planned(&json!({"services": services, "schedules": {"s": {"message": message}}}), &registry)
+        };
+        assert!(plan(taken).is_ok());
+        assert!(plan(refused).unwrap_err().starts_with("schedules.s.message: stock does not take"));
+    }
+}
+
+#[test]
+fn a_new_topic_takes_neither_a_reply_nor_the_schedule_of_a_service() {
+    let mut registry = Registry::default();
+    let with_reply =
+        json!({"topics": ["news"], "schedules": {"s": {"message": {"topic": "news", "keep_reply": true}}}});
+    assert!(planned(&with_reply, &registry).unwrap_err().contains("keep_reply"));
+
+    let old = schedule("old", &json!({"target_service": "news"}));
+    registry.schedules.insert(old.name.clone(), old);
+    assert!(planned(&json!({"topics": ["news"]}), &registry).unwrap_err().contains("the schedule old"));
+}
+
+#[test]
+fn what_is_registered_counts_towards_the_limits_once() {
+    let subscribers = |count| {
+        let entry = json!({"subscriptions": {"orders": {}}});
+        let mut services = numbered(count, &entry);
+        services["stock"] = entry;
+        planned(&json!({ "services": services }), &registry())
+    };
+    assert!(subscribers(97).is_ok());
+    assert!(subscribers(98).unwrap_err().starts_with("the topic orders would have 101 subscribers"));
+
+    let topics = |count| {
+        let names: Vec<_> = (0..count).map(|number| format!("n{number}")).collect();
+        planned(&json!({ "topics": names }), &registry())
+    };
+    assert!(topics(9_994).is_ok());
+    assert!(topics(9_995).unwrap_err().contains("10001 services and topics"));
+
+    let rules = json!({"access": numbered(10_001, &json!({"senders": []}))});
+    assert!(planned(&rules, &registry()).unwrap_err().contains("10001 access rules"));
+}
+
+#[test]
+fn only_a_sender_with_few_schedules_has_room_above_the_limit() {
+    let entry = |sender| json!({"message": {"sender_service": sender, "target_service": "stock"}});
+    let mut registry = registry();
+    let old = schedule("n0", &entry("shop")["message"]);
+    registry.schedules.insert(old.name.clone(), old);
+
+    let plan = |last_sender| {
+        let mut schedules = numbered(1_000, &entry("shop"));
+        schedules["z"] = entry(last_sender);
+        planned(&json!({ "schedules": schedules }), &registry)
+    };
+    assert!(plan("shop").unwrap_err().starts_with("schedules.z: exceeds"));
+    assert!(plan("mail").is_ok());
+}
+
+#[test]
+fn a_null_in_metadata_is_a_difference() {
+    let stock = json!({"name": "stock", "revision": 1, "instances": [], "metadata": {"a": 1}});
+    let registry = Registry::new(vec![from_value(stock).unwrap()], Vec::new());
+    let manifest = json!({"services": {"stock": {"metadata": {"a": 1, "b": null}}}});
+
+    assert_eq!(planned(&manifest, &registry).unwrap(), ["~ service stock\n    + metadata.b: null"]);
+}
+
+#[test]
+fn an_export_of_any_content_reads_back_without_a_warning() {
+    let deep = (0..120).fold(json!(1), |inner, _| json!([inner]));
+    let content =
+        json!([deep, "+15550100", "2026_01", "01.10", "!a", "a #b", 1e21, 1e-7, 1e15, -0.0, u64::MAX]);
+    let mut registry = Registry::default();
+    let old = schedule("s", &json!({ "content": content }));
+    registry.schedules.insert(old.name.clone(), old);
+    let manifest = to_manifest(&registry, None);
+
+    for text in [serde_saphyr::to_string(&manifest).unwrap(), json!(manifest).to_string()] {
+        let parsed = Manifest::parse(&text).unwrap();
+        assert_eq!((&parsed.value, parsed.warnings), (&manifest, Vec::new()));
+    }
 }

@@ -158,3 +158,25 @@ async fn schedules_are_applied_with_their_targets_exported_and_pruned() -> anyho
     node.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_may_be_larger_than_a_request_and_is_checked_whole_before_any_change() -> anyhow::Result<()> {
+    let (mut node, folder) = start().await?;
+    let user = User { home: folder.path(), url: &node.url };
+    let manifest = |message_type: &str| {
+        format!(
+            "services: {{mail: {{delivery: {{mode: pull}}, message_types: [digest]}}}}\n---\n\
+             schedules: {{nightly: {{cron: '@yearly', message: {{sender_service: shop, target_service: mail, \
+             message_type: {message_type}, content: 1}}}}}}\n"
+        )
+    };
+
+    fs::write(folder.path().join("hub.yaml"), manifest("other"))?;
+    assert_eq!(user.run("apply -f hub.yaml").await?.0, Some(2));
+    assert_eq!(user.succeed("export").await?, json!({"services": {}}));
+
+    fs::write(folder.path().join("hub.yaml"), format!("{}#{}", manifest("digest"), "x".repeat(17 << 20)))?;
+    assert_eq!(user.succeed("apply -f hub.yaml").await?[1]["name"], "nightly");
+    node.stop().await;
+    Ok(())
+}

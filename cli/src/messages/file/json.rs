@@ -46,7 +46,7 @@ impl JsonReader {
 
     pub(super) fn next(&mut self) -> Result<Option<Entry>, ReadError> {
         loop {
-            let first = self.text.peek_past_blanks()?;
+            let first = self.text.peek_past_comments()?;
             match (first, self.is_in_array) {
                 (None, false) => return Ok(None),
                 (None, true) => return Err(ReadError::syntax(self.text.line(), UNCLOSED)),

@@ -59,7 +59,7 @@ impl MessageReader {
     /// Detects the format of the file, and reads its header if it has one.
     pub(super) fn open(input: impl Read + 'static) -> Result<Self, Failure> {
         let mut text = TextReader::new(input);
-        let format = match text.peek_past_blanks().map_err(Failure::failed)? {
+        let format = match text.peek_past_comments().map_err(Failure::failed)? {
             None | Some(b'[' | b'{') => Format::Json(JsonReader::new(text)),
             Some(_) => {
                 Format::Table(TableReader::open(text).map_err(|error| Failure::Usage(error.to_string()))?)

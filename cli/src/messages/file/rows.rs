@@ -23,6 +23,13 @@ enum CellState {
     Closed(u64),
 }
 
+impl CellState {
+    /// The blanks around a cell count only within quotes.
+    fn finish(self, cell: Vec<u8>) -> Vec<u8> {
+        if matches!(self, Self::Closed(_)) { cell } else { cell.trim_ascii().to_vec() }
+    }
+}
+
 /// Reads one row.
 pub(super) fn read_row(text: &mut TextReader, separator: u8) -> Result<Row, ReadError> {
     let line = text.line();
@@ -38,7 +45,7 @@ pub(super) fn read_row(text: &mut TextReader, separator: u8) -> Result<Row, Read
             (CellState::Quoted(opened), Some(b'"')) => state = CellState::Closed(opened),
             (CellState::Quoted(_), Some(byte)) => cell.push(byte),
             (_, end) if end.is_none_or(is_line_end) => {
-                cells.push(cell);
+                cells.push(state.finish(cell));
                 let decode = || {
                     cells
                         .into_iter()
@@ -48,7 +55,7 @@ pub(super) fn read_row(text: &mut TextReader, separator: u8) -> Result<Row, Read
                 return Ok(Row { line, cells: error.map_or_else(decode, Err), is_terminated: end.is_some() });
             }
             (_, Some(byte)) if byte == separator => {
-                cells.push(std::mem::take(&mut cell));
+                cells.push(state.finish(std::mem::take(&mut cell)));
                 state = CellState::Start;
             }
             (CellState::Start, Some(b'"')) => {

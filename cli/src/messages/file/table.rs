@@ -9,6 +9,7 @@ use super::rows::{Row, read_row};
 use super::text::TextReader;
 use super::{Entry, NOT_UTF8, ReadError};
 use crate::output::note;
+use crate::yaml;
 
 /// The fields of a message, their short names in every kind of file, and how a column holds them.
 const FIELDS: &[(&str, &str, CellKind)] = &[
@@ -68,7 +69,7 @@ impl Column {
                 let name = field_name(part.trim());
                 let is_hubs_own =
                     whole == "metadata" && matches!(name.as_str(), "correlation_id" | "reply_to");
-                return Ok(Self::Nested(whole, if is_hubs_own { name } else { part.to_owned() }));
+                return Ok(Self::Nested(whole, if is_hubs_own { name } else { part.trim().to_owned() }));
             }
         }
         let name = field_name(title);
@@ -133,6 +134,9 @@ impl TableReader {
                 Some("this is a workbook or a ZIP archive: save it as CSV")
             }
             [0x1f, 0x8b, ..] => Some("the file is compressed: unpack it with gunzip"),
+            line if yaml::is_first_line(&String::from_utf8_lossy(line)) => {
+                Some("this looks like YAML: write the messages as JSON Lines, a JSON array, or CSV")
+            }
             line => line.contains(&0).then_some(NOT_UTF8),
         };
         if let Some(cause) = cause {

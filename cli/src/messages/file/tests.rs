@@ -32,6 +32,8 @@ fn a_file_is_read_however_it_was_saved() {
         "\n\u{feff}[{\"priority\":5},\n]\n\u{feff}[{\"priority\":5}]",
         "Priority;;\n5.0;;\n;;\n05\n",
         "priority\n5,\n\u{feff}priority\n5\n",
+        "# \"urgent, [first\n{\"priority\":5}\n  // {\"priority\":1}\n{\"priority\":5}\n# end",
+        "// all\n[{\"priority\":5}, // first\n# second\n{\"priority\":5}]",
         "\tpriority\n0\t5\n\n1\t5\n",
     ] {
         for line_end in ["\n", "\r\n", "\r"] {
@@ -61,6 +63,19 @@ fn cells_keep_their_text() {
         "content,metadata\n\"{\"\"b\"\":1.0, \"\"a\"\":2}\",\nhello,\n",
         &[r#"2 {"content":{"b":1.0, "a":2}}"#, "3 content: is not JSON"],
     );
+}
+
+#[test]
+fn blanks_around_a_cell_count_only_within_quotes() {
+    assert_eq!(
+        read("content.a, content. b ,content.c\n a , b c, \" d \"\n"),
+        [r#"2 {"content":{"a":"a","b":"b c","c":" d "}}"#]
+    );
+}
+
+#[test]
+fn a_table_has_comments_only_above_its_header() {
+    assert_eq!(read("# orders; all; new\ncontent.a\n#7\n"), [r##"3 {"content":{"a":"#7"}}"##]);
 }
 
 #[test]
@@ -104,6 +119,7 @@ fn a_wrong_header_or_format_sends_nothing() {
         ("content.a,content.a", "two columns"),
         ("PK\u{3}\u{4}\0", "save it as CSV"),
         ("t\0y\0", "UTF-8"),
+        ("# orders\n- target: stock", "line 2: this looks like YAML"),
     ] {
         assert!(open(start).err().unwrap().to_string().contains(expected), "{start}");
     }

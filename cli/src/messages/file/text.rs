@@ -6,7 +6,7 @@ use std::io::{self, BufReader, Bytes, Read};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use crate::arg_parsers::MAX_INPUT_BYTES;
+use crate::arg_parsers::{MAX_INPUT_BYTES, is_comment};
 
 /// Files that were joined have one at each joint.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -84,6 +84,22 @@ impl TextReader {
                 Some(b' ' | b'\t') if blanks < MAX_INPUT_BYTES => blanks += 1,
                 other => return Ok(other),
             }
+        }
+    }
+
+    /// The same, and also skips lines that are comments.
+    pub(super) fn peek_past_comments(&mut self) -> io::Result<Option<u8>> {
+        loop {
+            let first = self.peek_past_blanks()?;
+            if !matches!(first, Some(b'#' | b'/')) {
+                return Ok(first);
+            }
+
+            let line = self.peek_line()?;
+            if !is_comment(&String::from_utf8_lossy(&line)) {
+                return Ok(first);
+            }
+            self.skip(line.len())?;
         }
     }
 

@@ -1,0 +1,157 @@
+//! Finds what is lost once YAML has become values: tags, the spelling of numbers, and text that was taken for a comment.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use serde_saphyr::granit_parser::{Event, Parser, Span, Tag};
+
+use super::numbers;
+
+const STANDARD_TAG_PREFIX: &str = "tag:yaml.org,2002:";
+const STANDARD_TAGS: &[&str] = &[
+    "str",
+    "int",
+    "float",
+    "bool",
+    "null",
+    "map",
+    "seq",
+    "binary",
+    "timestamp",
+    "merge",
+    "value",
+    "omap",
+    "pairs",
+    "set",
+];
+
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The bytes of each value that may be a number which JSON spells differently.
+    pub(super) unusual_numbers: Vec<Range<usize>>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// A collection that has begun.
+enum Parent<'a> {
+    Sequence,
+    /// With the key whose value comes next, if it has been read.
+    Mapping(Option<Key<'a>>),
+}
+
+struct Key<'a> {
+    name: Cow<'a, str>,
+    span: Span,
+}
+
+/// Refuses a tag that the parser would drop. Stops at a syntax error, which the parser reports.
+pub(super) fn scan(text: &str, is_secret: fn(&[&str]) -> bool) -> Result<Findings, String> {
+    let mut findings = Findings::default();
+    let mut parents = Vec::new();
+
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        if let Some(tag) = event.tag()
+            && !is_standard(tag)
+            && !(is_secret_source(tag) && is_secret(&keys(&parents)))
+        {
+            // The tag is not named: it may be a password that begins with `!`.
+            return Err(format!(
+                "line {}: tags such as !include and !ENV are not supported: write the value itself, in quotes if it begins with !",
+                span.tag_start().unwrap_or(span.start).line()
+            ));
+        }
+
+        match event {
+            Event::MappingStart { .. } => parents.push(Parent::Mapping(None)),
+            Event::SequenceStart { .. } => parents.push(Parent::Sequence),
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
+                parents.pop();
+                end_node(&mut parents, Cow::Borrowed(""), span);
+            }
+            Event::Alias { .. } => end_node(&mut parents, Cow::Borrowed(""), span),
+            Event::Scalar { value, style, tag, .. } => {
+                match parents.last() {
+                    Some(Parent::Mapping(None)) => {}
+                    parent => {
+                        findings.check_variable(&value, span);
+                        if style.is_plain() && tag.is_none() {
+                            findings.check_unquoted(text, span, parent);
+                        }
+                    }
+                }
+                end_node(&mut parents, value, span);
+            }
+            _ => {}
+        }
+    }
+    Ok(findings)
+}
+
+impl Findings {
+    fn check_variable(&mut self, value: &str, span: Span) {
+        if has_variable(value) {
+            let line = span.start.line();
+            self.warnings.push(format!("line {line}: variables such as ${{NAME}} are not replaced"));
+        }
+    }
+
+    fn check_unquoted(&mut self, text: &str, span: Span, parent: Option<&Parent<'_>>) {
+        let Some(bytes) = span.byte_range() else { return };
+        if text.get(bytes.clone()).is_some_and(numbers::is_unusual) {
+            self.unusual_numbers.push(bytes);
+        }
+
+        // `Order #5` ends before the sign, and `channel: #alerts` has no value at all.
+        let is_cut = |span: &Span, gap: &str| {
+            let rest = span.end.byte_offset().and_then(|end| text.get(end..)?.strip_prefix(gap));
+            rest.is_some_and(|rest| rest.starts_with(char::is_alphanumeric)).then(|| span.end.line())
+        };
+        let line = match parent {
+            Some(Parent::Mapping(Some(key))) if span.is_empty() || span.slice(text) == Some(":") => {
+                is_cut(&key.span, ": #")
+            }
+            _ => is_cut(&span, " #"),
+        };
+        self.warnings.extend(line.map(|line| {
+            format!("line {line}: # begins a comment. If it belongs to the value, put that in quotes; if not, add a space after it")
+        }));
+    }
+}
+
+/// In a mapping, keys and values take turns.
+fn end_node<'a>(parents: &mut [Parent<'a>], name: Cow<'a, str>, span: Span) {
+    if let Some(Parent::Mapping(key)) = parents.last_mut() {
+        *key = key.is_none().then_some(Key { name, span });
+    }
+}
+
+/// The keys that lead to the next value.
+fn keys<'a>(parents: &'a [Parent<'_>]) -> Vec<&'a str> {
+    let name = |parent: &'a Parent<'_>| match parent {
+        Parent::Mapping(Some(key)) => &*key.name,
+        Parent::Mapping(None) | Parent::Sequence => "",
+    };
+    parents.iter().map(name).filter(|name| *name != "<<").collect()
+}
+
+fn is_standard(tag: &Tag) -> bool {
+    let is_bare = tag.suffix_in_namespace("!").is_some_and(|name| name.is_empty());
+    is_bare
+        || tag.suffix_in_namespace(STANDARD_TAG_PREFIX).is_some_and(|name| STANDARD_TAGS.contains(&&*name))
+}
+
+fn is_secret_source(tag: &Tag) -> bool {
+    tag.suffix_in_namespace("!").is_some_and(|name| name == "env" || name == "file")
+}
+
+/// Whether it has `${NAME}`, or the word `$NAME`. A name in lower case is more likely part of a template for the target.
+fn has_variable(value: &str) -> bool {
+    let is_name = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_uppercase())
+            && name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+    };
+    let braced = value.split("${").skip(1).filter_map(|rest| rest.split(['}', ':']).next());
+    let bare = value.split(' ').filter_map(|word| word.strip_prefix('$'));
+
+    value.contains('$') && braced.chain(bare).any(is_name)
+}
