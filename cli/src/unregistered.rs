@@ -30,13 +30,30 @@ struct Service {
 
 /// The failure of a message to `target`. If the target is not registered, prints what helps.
 pub(crate) async fn send_failure(client: &Client, target: &str, error: Error) -> Failure {
-    let is_unknown = error.problem().is_some_and(|problem| problem.code == code::UNKNOWN_TARGET.to_string());
+    let is_unknown = is_unknown_target(&error);
     let failure = Failure::Idempotent(error);
     if is_unknown {
         output::report_with_remedy(&failure, &remedy(target, service_names(client).await))
     } else {
         failure
     }
+}
+
+/// The same for a publication that is sent again. If its topic is unknown, it has been deleted.
+pub(crate) fn publication_failure(topic: &str, error: Error) -> Failure {
+    let is_unknown = is_unknown_target(&error);
+    let failure = Failure::Idempotent(error);
+    if !is_unknown {
+        return failure;
+    }
+
+    let remedy =
+        format!("the topic was deleted. Create it, and subscribe to it: message-hub topics create {topic}");
+    output::report_with_remedy(&failure, &remedy)
+}
+
+fn is_unknown_target(error: &Error) -> bool {
+    error.problem().is_some_and(|problem| problem.code == code::UNKNOWN_TARGET.to_string())
 }
 
 /// Checks the service by which a list was filtered if the list is empty: the name may be misspelt.

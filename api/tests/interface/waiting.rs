@@ -129,6 +129,27 @@ async fn for_a_pause_that_its_target_asked_for() {
 }
 
 #[tokio::test]
+async fn for_a_pause_that_its_target_asked_for_before_it_began_to_pull() {
+    let rig = Harness::with_all_modes(|_| {}).await;
+    let update: RecordUpdate = |record| retrying(record, AttemptOutcome::Failed, Attempt::RETRY_AFTER);
+    *rig.fakes.store.on_accept.lock() = Some(update);
+
+    let found = waiting(&rig, "", &json!({"target_service": "printer"})).await;
+
+    assert_eq!((&found["reason"], found.get("action")), (&json!("retry_after"), None));
+}
+
+#[tokio::test]
+async fn for_a_topic_that_was_deleted() {
+    let rig = Harness::with_all_modes(|_| {}).await;
+    rig.call(Call::delete("/api/v1/topics/orders").admin()).await.expect(204);
+
+    let found = waiting(&rig, "?allow_unregistered=true", &json!({"target_service": "orders"})).await;
+
+    assert_eq!(found["action"], "message-hub topics create orders");
+}
+
+#[tokio::test]
 async fn for_a_node_that_may_be_gone() {
     let cases: [(RecordUpdate, Value); 2] = [
         (

@@ -47,6 +47,11 @@ impl Resend {
         };
         let message: MessageView<'_> =
             client.send(Call::get(format!("/api/v1/messages/{id}"))).await?.json()?;
+        if let Some(advice) = why_not_replayable(&message, message_hub_client::source::unix_seconds()) {
+            output::note(&format!("error: {advice}"));
+            return Err(Failure::Reported(Exit::Refused));
+        }
+
         if let Some(reason) = why_not_resendable(id, &message.status, message.contents_hidden) {
             output::note(&format!("error: {reason}"));
             return Err(Failure::Reported(Exit::Refused));
@@ -58,9 +63,25 @@ impl Resend {
         let call = Call::post(format!("/api/v1/messages{query}")).json(body).key(self.idempotency_key);
         match client.send(call).await {
             Ok(response) => show_accepted(output, &response),
+            Err(error) if message.copies.is_some() => {
+                Err(unregistered::publication_failure(&message.target_service, error))
+            }
             Err(error) => Err(unregistered::send_failure(client, &message.target_service, error).await),
         }
     }
+}
+
+/// The way out for a dead letter that has expired, which `dead-letters replay` refuses.
+fn why_not_replayable(message: &MessageView<'_>, now_s: u64) -> Option<String> {
+    let has_expired = message.expires_at?.as_millis().unsigned_abs() / 1_000 <= now_s;
+    let id = message.id;
+
+    (message.status == MessageStatus::DeadLetter && has_expired).then(|| {
+        format!(
+            "the message is a dead letter that has expired, so it cannot be replayed. To send it late, as a new one: \
+             message-hub dead-letters discard {id} && message-hub messages resend {id}"
+        )
+    })
 }
 
 /// Why a message is not sent again, and what to do instead.

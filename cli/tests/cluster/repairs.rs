@@ -214,3 +214,36 @@ async fn a_restore_and_a_recovery_shorten_a_lease_of_twelve_hours() -> anyhow::R
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_of_a_refused_resend_leads_to_a_new_message() -> anyhow::Result<()> {
+    let mut ledger = StrictService::start().await?;
+    let follow_advice = async |id: &str| {
+        let refusal = ledger.run(&format!("messages resend {id}")).await.err().context("not refused")?;
+        let refusal = refusal.to_string();
+        let start = refusal.find(": message-hub ").with_context(|| format!("no advice: {refusal}"))?;
+
+        for command in refusal[start + 2..].lines().take(1).flat_map(|line| line.split(" && ")) {
+            shell(command, &ledger.node.url).await?;
+        }
+        anyhow::Ok(())
+    };
+
+    let expired = ledger.dead_head(update(1, "ttl_seconds", 5)).await?;
+    let expires_at = ledger.get(&format!("messages/{expired}")).await?["expires_at"].take();
+    let expires_at: Timestamp = serde_json::from_value(expires_at)?;
+    until("it has expired", async || (RealClock.now() > expires_at).then_some(()).context("not yet")).await?;
+    follow_advice(&expired).await?;
+
+    ledger.run("topics create news").await?;
+    ledger.run("topics subscribe news ledger").await?;
+    let publication = json!({"sender_service": "bank", "topic": "news", "message_type": "t", "content": 1});
+    let published = ledger.post(202, "messages", publication).await?;
+    let id = published["id"].as_str().context("no id")?;
+    ledger.run("topics delete news").await?;
+    follow_advice(id).await?;
+    ledger.run(&format!("messages resend {id}")).await?;
+
+    ledger.node.stop().await;
+    Ok(())
+}

@@ -109,7 +109,8 @@ fn unpushed(record: &Record, planned: Option<Timestamp>, state: &State) -> Optio
             WaitingFor::new("fan_out", "it is due, and the hub will store a copy for each subscriber")
                 .action(command::topics_get(name))
         }
-        (_, Some(planned)) => own_schedule(record, planned),
+        // Its last attempt may have been pushed, but the commands for that need an instance to call.
+        (_, Some(planned)) => WaitingFor { action: None, ..own_schedule(record, planned) },
         (_, None) => WaitingFor::new(
             "consumer",
             format!("it is due, and waits for a consumer of {name} to receive it"),
@@ -245,6 +246,13 @@ pub(crate) fn service_blocker(name: &ServiceName, state: &State, now: Timestamp)
             )
             .action(command::cluster_resume()),
         ),
+        Admission::NoTarget if state.deleted_topics.contains_key(name) => {
+            let explanation = format!(
+                "the topic {name} was deleted: its publications wait until it is created again and has a subscriber"
+            );
+            let create = command::render("topics create {}", &[name.to_string()]);
+            Some(WaitingFor::new("registration", explanation).action(create))
+        }
         Admission::NoTarget => Some(
             WaitingFor::new("registration", format!("{name} is not registered"))
                 .action(command::services_register(name, command::ADDRESS_PLACEHOLDER)),
