@@ -113,6 +113,7 @@ async fn bootstrap_as(
         other_cluster_key: None,
         max_waiting: crate::config::ByteSize(1),
         log_bytes: None,
+        log_age: std::time::Duration::from_secs(86_400),
         finish_upgrades: false,
     };
     let request = join_request(me);

@@ -116,6 +116,9 @@ settings! {
         /// Size of the log of messages that is kept for nodes that are away; at least 16MiB. A node reads it at each start.
         /// Empty: a tenth of the disk, at most 1GiB.
         log_bytes: Option<ByteSize> = "",
+        /// Erased content leaves the files of a node within this time: the logs keep no older entry. A node that is away
+        /// for more than two fifths of it may need a snapshot. From 10s to 30d.
+        log_age: Duration = "24h",
         /// Finish an upgrade as soon as every node runs the new version. Otherwise run `message-hub cluster upgrade
         /// --finish`; until then each node can go back to the version before.
         finish_upgrades: bool = reload "false",

@@ -197,6 +197,12 @@ fn check_built_in_store(config: &Config, validator: &mut Validator<'_>) {
         "must be auto, 0, or at least 16MiB",
     );
     validator.duration("messages.key_retention", keys, Duration::from_secs(300), DEFAULT_KEY_RETENTION);
+    validator.duration(
+        "raft.log_age",
+        config.raft.log_age,
+        Duration::from_secs(10),
+        Duration::from_secs(30 * 86_400),
+    );
     validator.require(
         config.raft.log_bytes.is_none_or(|size| size.0 >= MIN_BYTES),
         "raft.log_bytes",

@@ -106,6 +106,7 @@ pub(super) fn options(context: &NodeContext, folder: &DataFolder, which: port::G
         RaftProfile::Fast => Profile::Fast,
         RaftProfile::Wan => Profile::Wan,
     };
+    options.log.max_age = context.config.raft.log_age;
     options.max_pending_bytes =
         context.settings.select(|config| usize::try_from(config.raft.max_waiting.0).unwrap_or(usize::MAX));
     options

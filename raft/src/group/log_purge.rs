@@ -1,24 +1,28 @@
 //! Keeps the log within its limits. Every node keeps as much as they allow, because any may lead when an absent node returns.
 //!
-//! Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have grown too large, or when
-//! the disk lacks free space. Entries that a follower needs stay longer, but never at the cost of new messages. At that bound, the
+//! Entries covered by a checkpoint are purged when there are enough newer ones, when the log's files have grown too large or too
+//! old, or when the disk lacks free space. Entries that a follower needs stay longer, but never at the cost of new messages. At that bound, the
 //! follower gets a snapshot instead, or the transfer of its snapshot ends.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::StateMachine;
 use hub_core::size::format_bytes;
+use hub_core::time::Timestamp;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::core::{Core, Group};
 use crate::config::GroupOptions;
-use crate::log_store::PurgeableChunks;
+use crate::log_store::{LogAge, PurgeableChunks};
 use crate::snapshot::FollowerMetrics;
 use crate::type_config::{C, LogId};
 
@@ -43,6 +47,8 @@ struct LogProgress {
     applied: Option<u64>,
     /// The first entry that a follower lacks; `None` if there is no live follower.
     first_unreplicated: Option<u64>,
+    /// The last entry of the files that are too old.
+    expired: Option<u64>,
 }
 
 /// The files of a log that is too large for its limit or for the disk.
@@ -79,6 +85,7 @@ fn plan_purge(progress: LogProgress, pressure: SizePressure, options: &GroupOpti
     let end = |files: Option<PurgeableChunks>| next_index(files.map(|files| files.last_index));
     let too_large = end(pressure.over_soft_limit)
         .max(end(pressure.disk_shortfall))
+        .max(next_index(progress.expired))
         .min(lacked)
         .max(end(pressure.over_hard_limit));
     let too_many = covered.saturating_sub(options.keep_entries).min(lacked);
@@ -138,6 +145,7 @@ impl<M: StateMachine> Core<M> {
             checkpoint: index(&metrics.snapshot),
             applied: index(&metrics.last_applied),
             first_unreplicated: self.followers.first_needed(next_index(index(&metrics.purged))),
+            expired: None,
         }
     }
 
@@ -188,7 +196,7 @@ impl<M: StateMachine> Core<M> {
         });
     }
 
-    async fn purge_log(&self) -> Result<(), Fatal<C>> {
+    async fn purge_log(&self, expired: Option<u64>) -> Result<(), Fatal<C>> {
         let now = self.clock.instant();
         self.followers.update(self.follower_metrics(), now);
         self.snapshots.expire(now);
@@ -196,7 +204,7 @@ impl<M: StateMachine> Core<M> {
         let pressure = self.size_pressure();
         self.bound_transfers(pressure);
 
-        let steps = plan_purge(self.log_progress(), pressure, &self.options);
+        let steps = plan_purge(LogProgress { expired, ..self.log_progress() }, pressure, &self.options);
         if let Some(last) = steps.purge {
             // The consensus layer delays the purge while it sends any of these entries, however long that takes.
             self.raft.purge(last).await?;
@@ -221,11 +229,50 @@ impl<M: StateMachine> Group<M> {
     }
 }
 
-/// Shortens the log whenever it is too long, until the group ends.
+/// Shortens the log whenever it is too long or too old, until the group ends.
 pub(super) async fn run<M: StateMachine>(core: Arc<Core<M>>) {
-    // `leadership::watch_leadership` reports a failure.
-    while core.purge_log().await.is_ok() {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    let expired = watch::Sender::new(None);
+    let purge = async {
+        loop {
+            let expired = *expired.borrow();
+            // `leadership::watch_leadership` reports a failure.
+            if core.purge_log(expired).await.is_err() {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+
+    tokio::select! {
+        () = purge => {}
+        () = watch_age(&core, &expired) => {}
+    }
+}
+
+/// Keeps `expired` at the last entry of the files that are too old.
+async fn watch_age<M: StateMachine>(core: &Core<M>, expired: &watch::Sender<Option<u64>>) {
+    let age = Arc::new(Mutex::new(LogAge::new(core.log.clone(), core.options.log.max_age)));
+    let interval = age.lock().interval();
+    loop {
+        tokio::time::sleep(interval).await;
+        let since_epoch = core.clock.wall().since(Timestamp::EPOCH);
+        let now = SystemTime::UNIX_EPOCH + since_epoch;
+        let has_room = core.transport.headroom().current() == DiskHeadroom::Enough;
+
+        let age = Arc::clone(&age);
+        let checked = tokio::task::spawn_blocking(move || {
+            let mut age = age.lock();
+            if has_room {
+                age.close_old_file(now)?;
+            }
+            age.last_expired_index(now)
+        });
+        match checked.await.map_err(io::Error::other).flatten() {
+            Ok(index) => _ = expired.send_replace(index),
+            Err(error) => {
+                tracing::warn!(%error, group = %core.options.name, "cannot check the age of the log")
+            }
+        }
     }
 }
 
@@ -251,7 +298,7 @@ mod tests {
     fn reach(purged: u64, checkpoint: u64) -> LogProgress {
         let purged = Some(purged);
         let checkpoint = Some(checkpoint);
-        LogProgress { purged, checkpoint, applied: Some(1_000), first_unreplicated: None }
+        LogProgress { purged, checkpoint, applied: Some(1_000), ..LogProgress::default() }
     }
 
     fn files(last_index: Option<u64>) -> Option<PurgeableChunks> {
@@ -350,6 +397,55 @@ mod tests {
         assert!(group.reclaimable_log_bytes() > 150_000, "the log counts as space for new messages");
         transport.headroom().set_space(crate::DiskSpace { free: 2_000_000, reserve: 2_150_000 });
         wait_until("a shorter log", async || size() + 150_000 <= before).await;
+        transport.shutdown().await;
+        group.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_old_entry_leaves_all_files_of_an_idle_log_which_opens_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let (transport, address) = transport(1).await;
+        let mut options = GroupOptions::new("toys", dir.path().join("toys"));
+        options.log.chunk_bytes = 100_000;
+        let log_dir = options.log_dir.clone();
+        let open = async |max_age| {
+            let mut options = options.clone();
+            options.log.max_age = max_age;
+            let (machine, view) = MemoryOptions { dir: dir.path().join("state") }.build::<Toy>().unwrap();
+            (Group::open(options, machine, &transport, None, &Registry::new()).await.unwrap(), view)
+        };
+        let files_with = |text: &str| {
+            let paths = std::fs::read_dir(&log_dir).unwrap().map(|file| file.unwrap().path());
+            // A file may be deleted meanwhile.
+            let files = paths.filter_map(|path| std::fs::read(path).ok());
+            files.filter(|bytes| String::from_utf8_lossy(bytes).contains(text)).count()
+        };
+        let set = async |group: &Group<_>, number: u128, value: &str| {
+            let command = Set::Key("key".to_owned(), value.to_owned());
+            let proposal = Submitted { request: RequestId(Uuid::from_u128(number)), command };
+            group.propose(proposal, SystemClock.instant() + TEST_TIMEOUT).await.unwrap();
+        };
+
+        let (group, _) = open(Duration::from_secs(3_600)).await;
+        group.initialize(&address).await.unwrap();
+        set(&group, 1, "first private").await;
+        assert_eq!(files_with("first private"), 1);
+        group.shutdown().await;
+
+        let (group, _) = open(Duration::from_secs(3)).await;
+        group.split_syncs().await;
+        for number in 2..20 {
+            set(&group, number, "second private").await;
+        }
+        assert!(files_with("second private") >= 2, "the file `recent` has none");
+        set(&group, 20, "last").await;
+        wait_until("no old entry", async || files_with("private") + files_with("last") == 0).await;
+        let applied = group.status().applied_index;
+        group.shutdown().await;
+
+        let (group, view) = open(Duration::from_secs(3)).await;
+        assert!(view.view_at().0 >= applied);
+        set(&group, 21, "after").await;
         transport.shutdown().await;
         group.shutdown().await;
     }

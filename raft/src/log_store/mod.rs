@@ -6,6 +6,7 @@
 //! final: the store refuses everything after it. Once no earlier version may open the folder, small syncs go to a separate file
 //! (see [`recent`]).
 
+mod age;
 mod codec;
 mod flush;
 mod mark;
@@ -16,6 +17,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use age::LogAge;
 pub(crate) use codec::payload_bytes;
 pub(crate) use flush::SyncStats;
 pub use open::{LogOptions, OpenError};

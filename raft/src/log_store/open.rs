@@ -28,6 +28,8 @@ pub struct LogOptions {
     /// Maximum total size of the files, in bytes. Above it, the oldest are deleted. While a follower that answers lacks
     /// entries, or gets a snapshot, the leader's log may grow to four times this size, if the disk has room.
     pub max_bytes: u64,
+    /// No entry stays in the files for longer, unless a follower that answers lacks it, or the disk is low.
+    pub max_age: Duration,
     /// Maximum time that the synced mark on disk may lag behind the log.
     pub mark_delay: Duration,
 }
@@ -38,6 +40,7 @@ impl Default for LogOptions {
             cache_bytes: 32 << 20,
             chunk_bytes: 16 << 20,
             max_bytes: 256 << 20,
+            max_age: Duration::from_secs(24 * 3600),
             mark_delay: Duration::from_millis(100),
         }
     }

@@ -6,7 +6,8 @@
 //!
 //! Each sync writes one record, in sectors of its own: `magic | offset in the log u64 | length u64 | CRC32C u32 | bytes`,
 //! big-endian. Once the log itself is synced, the next record goes to the beginning of the file. The older records behind it have
-//! lower offsets, which shows that they do not continue it.
+//! lower offsets, which shows that they do not continue it. They are overwritten with zeros when the log begins a new file, so that
+//! they do not outlast its purge.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -46,6 +47,10 @@ pub(super) struct RecentFile {
     durable: u64,
     /// Where the next record begins.
     write_offset: usize,
+    /// How far records reach, old ones included.
+    used: usize,
+    /// Whether the log has begun a new file since the last sync.
+    is_outdated: bool,
     /// The last entry that had been purged when the last sync began.
     purged: Option<u64>,
     /// Whether the running sync is one of the log's own files.
@@ -68,7 +73,17 @@ impl RecentFile {
         let (sector, _) = buffer.0.split_at(SECTOR_SIZE);
         let probed = direct.and_then(|file| file.write_all_at(sector, 0).map(|()| file));
         let file = probed.unwrap_or(plain);
-        Ok(Self { file, buffer, source: None, durable: 0, write_offset: 0, purged: None, syncs_log: true })
+        Ok(Self {
+            file,
+            buffer,
+            source: None,
+            durable: 0,
+            write_offset: 0,
+            used: 0,
+            is_outdated: false,
+            purged: None,
+            syncs_log: true,
+        })
     }
 
     /// Begins a sync of the log up to its end. Returns whether its own files must be synced.
@@ -89,6 +104,7 @@ impl RecentFile {
         let has_capacity =
             length <= MAX_RECORD_SIZE - HEADER_SIZE && self.write_offset + record_size(length) <= FILE_SIZE;
         self.syncs_log = !is_current_chunk || is_purged || !has_capacity;
+        self.is_outdated = !is_current_chunk;
         self.syncs_log
     }
 
@@ -96,7 +112,7 @@ impl RecentFile {
     pub(super) fn finish(&mut self, end: u64) -> io::Result<()> {
         if self.syncs_log {
             (self.durable, self.write_offset) = (end, 0);
-            return Ok(());
+            return if self.is_outdated { self.wipe() } else { Ok(()) };
         }
         let length = self.unsynced_bytes(end);
         if length == 0 {
@@ -111,7 +127,21 @@ impl RecentFile {
         self.file.write_all_at(record, self.write_offset as u64)?;
         self.file.sync_data()?;
         (self.durable, self.write_offset) = (end, self.write_offset + record.len());
+        self.used = self.used.max(self.write_offset);
         Ok(())
+    }
+
+    /// Overwrites all records. The log must be durable without them.
+    fn wipe(&mut self) -> io::Result<()> {
+        if self.used == 0 {
+            return Ok(());
+        }
+
+        self.buffer.0.fill(0);
+        for offset in (0..std::mem::take(&mut self.used)).step_by(MAX_RECORD_SIZE) {
+            self.file.write_all_at(&self.buffer.0, offset as u64)?;
+        }
+        self.file.sync_data()
     }
 
     /// How many bytes of a log that ends at `end` are not durable yet.

@@ -102,6 +102,11 @@ impl LogStore {
 }
 
 impl LogHandle {
+    /// The log, unless it is closed.
+    pub(super) fn upgrade(&self) -> Option<Arc<SharedLog>> {
+        self.shared.upgrade()
+    }
+
     /// Makes the synced mark durable `delay` after it has moved, until the log is closed. Also syncs the commit position if no
     /// append has done so within `delay`: a node that restarts without the others must know what was committed.
     pub(crate) async fn run_mark_sync(self, delay: Duration) -> io::Result<()> {
