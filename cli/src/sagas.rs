@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::args::ClientArgs;
-use super::messages::{PageArgs, with_wait};
+use super::messages::{PageArgs, erase_one, with_wait};
 use super::output::Column;
 use super::pages::read_all;
 use super::{Exit, Failure, Output, completers, definition, output, time_args};
@@ -41,6 +41,7 @@ const ITEM: &[Column] = &[
     ("started", "/created_at"),
     ("times out", "/expires_at"),
     ("ended", "/ended_at"),
+    ("erased", "/erased_at"),
 ];
 
 const STEPS: &[Column] =
@@ -138,6 +139,14 @@ enum Command {
         #[arg(long)]
         step: Option<StepName>,
     },
+    /// Erase the contents and replies of a saga that has ended, and of its messages. This cannot be undone.
+    Erase {
+        #[command(flatten)]
+        saga: SagaArg,
+        /// Why, for the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -177,6 +186,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Retry { id: Some(id), reason, .. } => retry(id, reason),
         Command::Retry { id: None, service, reason } => {
             return retry_all(&client, output, service, reason).await;
+        }
+        Command::Erase { saga, reason } => {
+            return erase_one(&client, output, &format!("{BASE}/{}", saga.id), reason).await;
         }
         Command::Resolve { saga, outcome, note, step } => Call::post(format!("{BASE}/{}/resolve", saga.id))
             .json(json!({ "outcome": outcome, "note": note, "step": step }).to_string()),

@@ -8,6 +8,7 @@ pub mod breaker;
 pub mod codec;
 pub mod control;
 pub mod delivery;
+pub mod erasure;
 pub mod fairness;
 pub mod history;
 pub mod invariant;

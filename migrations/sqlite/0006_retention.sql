@@ -23,4 +23,16 @@ CREATE TABLE release_places (
     place INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 
+-- The messages that are erased. A repair goes by this table, because the row of the message may be damaged.
+CREATE TABLE erasures (
+    id        BLOB    PRIMARY KEY,
+    erased_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+-- One row while unused space in this file may still hold erased content: the time of the first such erasure.
+CREATE TABLE pending_compaction (
+    one   INTEGER PRIMARY KEY CHECK (one = 1),
+    since INTEGER NOT NULL
+) STRICT;
+
 PRAGMA user_version = 6;

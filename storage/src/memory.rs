@@ -101,6 +101,8 @@ impl SharedCache for LocalCache {
     async fn put_finished(&self, _record: &Record, _time: Duration) -> Result<(), CacheError> {
         Ok(())
     }
+
+    async fn forget_finished(&self, _ids: &[MessageId]) {}
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub(crate) struct Correction {
 pub(crate) fn correction(message: &MessageView<'_>) -> Result<Option<Correction>, serde_json::Error> {
     let request = match message.to_input(ResendKind::Corrected) {
         Ok(request) if request.content.is_some() => request,
-        Ok(_) | Err(ResendError::Saga(_) | ResendError::Unreleased) => return Ok(None),
+        Ok(_) | Err(ResendError::Saga(_) | ResendError::Unreleased | ResendError::Erased) => return Ok(None),
         Err(ResendError::Metadata(error)) => return Err(error),
     };
     let body = compact(&serde_json::to_string(&MessageInput { content: None, ..request })?);

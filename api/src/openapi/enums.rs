@@ -65,6 +65,7 @@ pub(super) const ALL: &[StringEnum] = &[
                     "LeaseView",
                     "MessageOutcomeView",
                     "MessageView",
+                    "SkippedMessageView",
                     "ScheduleRunView",
                     "TestView",
                 ],
@@ -106,7 +107,7 @@ pub(super) const ALL: &[StringEnum] = &[
     string_enum(
         "JobAction",
         "What a job does with each message.",
-        all!(job::Action: Replay, Discard, Cancel, Resend),
+        all!(job::Action: Replay, Discard, Cancel, Resend, Erase),
         &[("action", &["JobInput", "JobView"])],
     ),
     string_enum(

@@ -131,6 +131,9 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "cancelMessage" | "confirmMessage" | "discardMessage" | "discardDeadLetter" => {
             (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE])
         }
+        "eraseMessage" => {
+            (Some(MESSAGE_OPERATORS), &[NO_BODY, STORE_WRITE, CONTROL, MESSAGE, &[code::INVALID_FIELDS]])
+        }
         "receiveMessages" => {
             (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, &[code::NO_SERVICE, code::WRONG_MODE]])
         }
@@ -316,6 +319,7 @@ fn saga_spec(operation: &str) -> Option<OperationSpec> {
         "listSagas" => (COORDINATORS, &[CONTROL]),
         "getSaga" => (COORDINATORS, &[STORE, CONTROL, &[code::NO_SAGA]]),
         "abortSaga" => (COORDINATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
+        "eraseSaga" => (MESSAGE_OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CHANGE, &[code::INVALID_FIELDS]]),
         "retrySaga" => (OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
         "resolveSaga" => (OPERATORS, &[BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
         _ => return None,

@@ -8,6 +8,7 @@ pub mod cluster;
 pub(crate) mod consumer;
 pub(crate) mod control;
 pub mod dead_letter;
+mod erasure;
 pub mod job;
 mod label;
 pub mod message;
@@ -41,6 +42,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(consumer::routes())
         .merge(dead_letter::routes())
         .merge(job::routes())
+        .merge(erasure::routes())
         .merge(service::routes())
         .merge(topic::routes())
         .merge(circuit_breaker::routes())

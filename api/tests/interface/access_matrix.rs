@@ -69,7 +69,7 @@ const OWNERS_AND_OPERATORS: &[(&str, &str, &str)] = &[
 const OTHERS: &str = "
     ackMessage ackMessages cancelMessage checkQuorum configureBreaker createTopic deleteSchedule deleteServiceAccess
     deleteTopic deleteTopicAccess deregisterInstance deregisterService disableSchedule discardDeadLetter discardMessage
-    drainNode extendLease finishUpgrade forceBreakerClosed forceBreakerOpen getBreaker getCluster getDeadLetterJob
+    drainNode eraseMessage eraseSaga extendLease finishUpgrade forceBreakerClosed forceBreakerOpen getBreaker getCluster getDeadLetterJob
     getMessageJob getOverview getService getServiceAccess getServiceBacklog getServiceHealth getServiceRoutes getSession
     getStats getTopic getTopicAccess getTransactionOutcome groupDeadLetters health heartbeatInstance liftRevocation
     listAccessRules listAudit listBlockedKeys listBreakerEvents listBreakers listDeadLetterJobs listMessageJobs

@@ -53,4 +53,8 @@ impl SharedCache for FakeCache {
         self.kept.lock().insert(record.message.id, (record.clone(), time));
         Ok(())
     }
+
+    async fn forget_finished(&self, ids: &[MessageId]) {
+        self.kept.lock().retain(|id, _| !ids.contains(id));
+    }
 }

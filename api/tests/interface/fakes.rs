@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::audit;
-use hub_core::control::{Command, Formats, Machine, Reply, State};
+use hub_core::control::{ArchiveRow, Command, Formats, Machine, Reply, State};
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{
     Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record, Status,
@@ -15,10 +15,10 @@ use hub_core::message::{
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BreakerPeers, BreakerView,
     CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl, ClusterError,
-    ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Group, GroupStatus, HealthReports,
-    HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker, MemoryMachine, MessageStore,
-    NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness, Replicator,
-    RetentionCutoff, RetryScope, Role, Scheduled, StoreError, Submitted, SweepReport, Trouble,
+    ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Erasure, Group, GroupStatus,
+    HealthReports, HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker, MemoryMachine,
+    MessageStore, NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness,
+    Replicator, RetentionCutoff, RetryScope, Role, Scheduled, StoreError, Submitted, SweepReport, Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -289,6 +289,31 @@ impl MessageStore for FakeStore {
 
     async fn discard(&self, id: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
         self.end(id, Status::Discarded)
+    }
+
+    async fn erase(&self, erasure: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        self.check()?;
+        self.archive.lock().extend(erasure.saga.map(|row| (row.id, row.record)));
+
+        let mut records = self.records.lock();
+        let mut erase = |id| {
+            let record = records.get_mut(&id)?;
+            if record.status.is_final() {
+                record.erase(erasure.at);
+            }
+            Some(record.status)
+        };
+        Ok(erasure.messages.into_iter().map(&mut erase).collect())
+    }
+
+    async fn list_archive(&self, from: Uuid, limit: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
+        self.check()?;
+        let row = |(id, record): (&Uuid, &Vec<u8>)| ArchiveRow {
+            id: *id,
+            ended_at: Timestamp::EPOCH,
+            record: record.clone(),
+        };
+        Ok(self.archive.lock().range(from..).take(limit as usize).map(row).collect())
     }
 
     async fn expedite_retries(

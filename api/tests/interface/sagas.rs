@@ -33,7 +33,7 @@ async fn post(harness: &Harness, body: &Value) -> TestResponse {
     harness.call(Call::post(SAGAS).token(&owner()).header("idempotency-key", "order-7").json(body)).await
 }
 
-async fn start(harness: &Harness) -> SagaId {
+pub async fn start(harness: &Harness) -> SagaId {
     post(harness, &definition()).await.expect(202).json()["id"].as_str().unwrap().parse().unwrap()
 }
 
@@ -41,12 +41,12 @@ fn saga(harness: &Harness, id: SagaId) -> Arc<Saga> {
     harness.fakes.control.view().sagas.get(id).unwrap().clone()
 }
 
-fn set_status(harness: &Harness, message: MessageId, status: Status) {
+pub fn set_status(harness: &Harness, message: MessageId, status: Status) {
     harness.fakes.store.records.lock().get_mut(&message).unwrap().status = status;
 }
 
 /// Stores the current message, and reports that it was delivered or is a dead letter.
-async fn advance(harness: &Harness, id: SagaId, outcome: Outcome) {
+pub async fn advance(harness: &Harness, id: SagaId, outcome: Outcome) {
     let fakes = &harness.fakes;
     let new = saga(harness, id).message(fakes.clock.now(), Duration::MAX).unwrap();
     let message = new.id;

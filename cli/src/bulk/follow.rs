@@ -34,14 +34,17 @@ impl Job {
         matches!(self.status.as_str(), "finished" | "stopped")
     }
 
-    /// Whether it ran to its end without a failure.
+    /// Whether it ran to its end without a failure. An erasure must also have skipped nothing.
     fn has_succeeded(&self) -> bool {
-        self.status == "finished" && self.failed == 0
+        self.status == "finished" && self.failed == 0 && (self.action != "erase" || self.skipped == 0)
     }
 
     /// The result of a job that has done all.
     fn summary(&self, kind: JobKind) -> String {
         let did = match self.action.as_str() {
+            "erase" => {
+                return format!("job {} has finished: it erased all {} that matched", self.id, self.done);
+            }
             "replay" => "replayed",
             "discard" => "discarded",
             "cancel" => "cancelled",

@@ -14,7 +14,7 @@ use message_hub_client::{Call, Client, MessageView};
 use serde::Deserialize;
 
 use crate::output::{self, Column, one_line};
-use crate::{Failure, Output, unregistered};
+use crate::{Exit, Failure, Output, unregistered};
 
 /// The messages that a job is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl JobKind {
     }
 
     /// For example `5 messages`.
-    fn count(self, number: u64, more: bool) -> String {
+    pub(crate) fn count(self, number: u64, more: bool) -> String {
         let (one, many) = match self {
             Self::DeadLetters => ("dead letter", "dead letters"),
             Self::Messages => ("message", "messages"),
@@ -72,19 +72,41 @@ struct Preview {
     excluded: Vec<Exclusion>,
     cutoff: Option<String>,
     history_since: Option<String>,
+    #[serde(default)]
+    sagas: u64,
 }
 
 #[derive(Deserialize)]
 struct Exclusion {
+    reason: String,
     explanation: String,
     count: u64,
+    #[serde(default)]
+    ids: Vec<String>,
+}
+
+impl Exclusion {
+    /// Whether these messages keep a content that the user wants erased.
+    fn keeps_content(&self) -> bool {
+        matches!(self.reason.as_str(), "open" | "dead_letter" | "open_saga")
+    }
 }
 
 impl Preview {
     /// How many there are, and a verb in the right number: `1 message matches`, `5 messages match`.
     fn describe(&self, kind: JobKind, [one, many]: [&str; 2]) -> String {
-        let verb = if self.matched == 1 && !self.more { one } else { many };
-        format!("{} {verb}", kind.count(self.matched, self.more))
+        let verb = if self.matched == 1 && self.sagas == 0 && !self.more { one } else { many };
+        format!("{} {verb}", self.count(kind))
+    }
+
+    /// For example `5 messages and 1 whole saga`.
+    fn count(&self, kind: JobKind) -> String {
+        let messages = kind.count(self.matched, self.more);
+        match self.sagas {
+            0 => messages,
+            1 => format!("{messages} and 1 whole saga"),
+            sagas => format!("{messages} and {sagas} whole sagas"),
+        }
     }
 }
 
@@ -108,8 +130,11 @@ pub(crate) async fn run(
     let mut body = request.body(kind, true);
     let response = client.send(Call::post(kind.path()).json(body.to_string())).await?;
     let preview: Preview = response.json()?;
-    for Exclusion { explanation, count } in &preview.excluded {
-        output::note(&format!("left out: {}, {explanation}", kind.count(*count, false)));
+    for exclusion in &preview.excluded {
+        output::note(&format!("left out: {}, {}", kind.count(exclusion.count, false), exclusion.explanation));
+        if exclusion.keeps_content() {
+            exclusion.ids.iter().for_each(|id| output::note(&format!("  {id}")));
+        }
     }
     if let Some(since) = &preview.history_since {
         output::note(&format!(
@@ -117,7 +142,7 @@ pub(crate) async fn run(
         ));
     }
 
-    let matches_none = preview.matched == 0 && !preview.more;
+    let matches_none = preview.matched == 0 && preview.sagas == 0 && !preview.more;
     if let Some(service) = request.filter.service.as_ref().filter(|_| matches_none) {
         unregistered::check(client, service).await;
     }
@@ -128,6 +153,10 @@ pub(crate) async fn run(
         output::note(&preview.describe(kind, ["matches", "match"]));
         warn_if_rejected(client, kind, &request).await;
         return output.nested_list(&response.body, "/newest", NEWEST);
+    }
+    if matches_none && preview.excluded.iter().any(Exclusion::keeps_content) {
+        output::note("nothing can be erased yet");
+        return Err(Failure::Reported(Exit::Partial));
     }
     if matches_none {
         output::note("nothing matches, so there is nothing to do");
@@ -167,7 +196,7 @@ async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'
 
 /// Describes the job, and asks whether it may begin.
 fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result<bool, Failure> {
-    let what = kind.count(preview.matched, preview.more);
+    let what = preview.count(kind);
     let rate = request.rate();
     output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action));
     for MessageView { id, target_service, message_type, error_message, .. } in &preview.newest {
@@ -195,6 +224,7 @@ mod tests {
                 excluded: Vec::new(),
                 cutoff: None,
                 history_since: None,
+                sagas: 0,
                 matched,
                 more,
                 newest: Vec::new(),

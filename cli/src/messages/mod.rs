@@ -1,4 +1,4 @@
-//! `messages`: send, receive, look up, list, watch, cancel, send again.
+//! `messages`: send, receive, look up, list, watch, cancel, send again, erase.
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use super::{Failure, Output, completers, note, time_args, unregistered};
 mod attempts;
 mod batches;
 mod consumer;
+mod erase;
 mod feed;
 mod file;
 mod keys;
@@ -23,6 +24,8 @@ mod prepare;
 mod resend;
 mod send;
 mod watch;
+
+pub(super) use erase::erase_one;
 
 /// Send, receive, look up, list and cancel messages.
 #[derive(Debug, clap::Args)]
@@ -63,7 +66,9 @@ enum Command {
     },
     /// Cancel a message that still waits, or all that match.
     Cancel(Box<Cancel>),
-    /// Show the jobs that cancel or resend many messages.
+    /// Erase the content of a message that has ended, or of all that match.
+    Erase(Box<erase::Erase>),
+    /// Show the jobs that cancel, resend or erase many messages.
     Jobs(Jobs),
     #[command(flatten)]
     Consumer(consumer::Command),
@@ -206,6 +211,7 @@ const ITEM: &[Column] = &[
     ("type", "/message_type"),
     ("content", "/content"),
     ("metadata", "/metadata"),
+    ("erased", "/erased_at"),
     ("topic", "/topic"),
     ("publication", "/publication_id"),
     ("saga", "/saga/id"),
@@ -252,6 +258,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Confirm { id } => resolve_held(&client, output, id, "confirm").await,
         Command::Discard { id } => resolve_held(&client, output, id, "discard").await,
         Command::Cancel(cancel) => cancel.run(&client, output).await,
+        Command::Erase(erase) => erase.run(&client, output).await,
         Command::Jobs(jobs) => jobs.run(&client, output, JobKind::Messages).await,
     }
 }

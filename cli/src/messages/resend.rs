@@ -1,7 +1,7 @@
 //! `messages resend`: sends messages that have ended again, as new ones.
 
 use hub_core::id::MessageId;
-use message_hub_client::{Call, Client, MessageStatus, MessageView, ResendKind};
+use message_hub_client::{Call, Client, MessageStatus, MessageView, ResendError, ResendKind};
 
 use super::show_accepted;
 use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
@@ -52,7 +52,10 @@ impl Resend {
             return Err(Failure::Reported(Exit::Refused));
         }
 
-        if let Some(reason) = why_not_resendable(id, &message.status, message.contents_hidden) {
+        let erased = message.erased_at.map(|_| ResendError::Erased.to_string());
+        if let Some(reason) =
+            erased.or_else(|| why_not_resendable(id, &message.status, message.contents_hidden))
+        {
             output::note(&format!("error: {reason}"));
             return Err(Failure::Reported(Exit::Refused));
         }

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::audit;
-use hub_core::control::{Command, Machine};
+use hub_core::control::{ArchiveRow, Command, Machine};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
+use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, KeyUse, MessageStore, Replicator, RetentionCutoff, RetryScope, Scheduled, StoreError,
-    Submitted, SweepReport,
+    DeadLetterOutcome, Erasure, KeyUse, MessageStore, Replicator, RetentionCutoff, RetryScope, Scheduled,
+    StoreError, Submitted, SweepReport,
 };
 use hub_raft::{
     ClusterKey, ControlGroup, Group, GroupOptions, JoinClient, JoinRequest, MemoryOptions, ReconcilerOptions,
@@ -232,6 +232,19 @@ impl MessageStore for ViaFollower {
 
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         self.other.discard(id, deadline).await
+    }
+
+    async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        self.other.erase(erasure, deadline).await
+    }
+
+    async fn list_archive(
+        &self,
+        from: Uuid,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<Vec<ArchiveRow>, StoreError> {
+        self.other.list_archive(from, limit, deadline).await
     }
 
     async fn expedite_retries(

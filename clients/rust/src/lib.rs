@@ -27,7 +27,7 @@ pub use hub_types::message::{
     ReplyView, WaitingFor,
 };
 pub use hub_types::message_input::{CheckInput, MessageInput};
-pub use hub_types::resend::ResendKind;
+pub use hub_types::resend::{ResendError, ResendKind};
 pub use hub_types::time::Timestamp;
 pub use hub_types::topic::{SubscriptionInput, SubscriptionView, TopicInput, TopicPage, TopicView};
 pub use messages::{MessageError, Messages};

@@ -1272,6 +1272,18 @@ export interface components {
       /** @description The participants; at most 100 take part in one transaction. */
       participants: components["schemas"]["ParticipantOrNameInput"][];
     };
+    /** @description What an erasure has done. */
+    ErasureView: {
+      /** @description The messages whose content is gone, since this call or earlier. */
+      erased: string[];
+      /**
+       * Format: uuid
+       * @description The saga whose contents and replies are gone.
+       */
+      saga_id?: string | null;
+      /** @description The messages that keep their content. Repeat the call once they have ended. */
+      skipped: components["schemas"]["SkippedMessageView"][];
+    };
     /**
      * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
      * @enum {string}
@@ -1720,7 +1732,7 @@ export interface components {
      * @description What a job does with each message.
      * @enum {string}
      */
-    JobAction: "replay" | "discard" | "cancel" | "resend";
+    JobAction: "replay" | "discard" | "cancel" | "resend" | "erase";
     /** @description Messages that a job leaves alone for one reason. */
     JobExclusion: {
       /**
@@ -1730,14 +1742,18 @@ export interface components {
       count: number;
       /** @description The reason as readable text. */
       explanation: string;
+      /** @description The first ten that were found. */
+      ids?: string[];
       /**
-       * @description `unreleased`, `expired`, `saga`, `ordered`, `resent` or `topic_copy`.
+       * @description `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter` or `open_saga`.
        * @example unreleased
        */
       reason: string;
     };
     /** @description Which messages: those that meet all conditions. */
     JobFilter: {
+      /** @description Only to erase: with this `metadata.correlation_id`. An erasure takes no `status`, `error_contains`, `http_status` or `ids`. */
+      correlation_id?: string | null;
       /**
        * Format: date-time
        * @description Not for dead letters: accepted at this time or later.
@@ -1773,7 +1789,7 @@ export interface components {
       reason?: components["schemas"]["DeadReason"] | string | null;
       /** @description From this sender. */
       sender?: string | null;
-      /** @description For this target. */
+      /** @description For this target. To erase, a topic stands for its publications and their copies. */
       service?: string | null;
       /**
        * @description Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default),
@@ -1794,7 +1810,7 @@ export interface components {
      *     }
      */
     JobInput: {
-      /** @description For dead letters `replay` or `discard`, for messages `cancel` or `resend`. */
+      /** @description For dead letters `replay` or `discard`, for messages `cancel`, `resend` or `erase`. */
       action: components["schemas"]["JobAction"];
       /** @description Only count and show the messages, and change nothing. */
       dry_run?: boolean | null;
@@ -1836,6 +1852,11 @@ export interface components {
       more: boolean;
       /** @description The newest of them, at most ten. */
       newest: components["schemas"]["MessageView"][];
+      /**
+       * Format: int64
+       * @description How many sagas an erasure takes besides, each with all its messages.
+       */
+      sagas?: number | null;
     };
     /**
      * @description The state of a job.
@@ -1890,7 +1911,7 @@ export interface components {
       remaining: number | null;
       /**
        * Format: int64
-       * @description Messages that had changed or expired when their turn came.
+       * @description Messages that had changed or expired when their turn came. For an erasure, also those that have not ended.
        */
       skipped: number;
       /**
@@ -2156,6 +2177,11 @@ export interface components {
        * @description The time for which it was scheduled.
        */
       deliver_at?: string | null;
+      /**
+       * Format: date-time
+       * @description When its content, its metadata and the answers to its attempts were erased. `contents_hidden` is then true.
+       */
+      erased_at?: string | null;
       /** @description Why the last attempt failed, or why the hub gave up. */
       error_message: string | null;
       /**
@@ -3243,6 +3269,11 @@ export interface components {
       ended_at?: string | null;
       /**
        * Format: date-time
+       * @description When its contents and replies were erased.
+       */
+      erased_at?: string | null;
+      /**
+       * Format: date-time
        * @description When its time runs out, while the timeout applies.
        */
       expires_at?: string | null;
@@ -3623,6 +3654,19 @@ export interface components {
      * @enum {string}
      */
     SkipReason: "overlap" | "missed" | "denied";
+    /** @description A message that is open, or a dead letter. */
+    SkippedMessageView: {
+      /**
+       * Format: uuid
+       * @description Its id.
+       */
+      id: string;
+      /**
+       * @description Its current state.
+       * @example pending
+       */
+      status: components["schemas"]["MessageStatus"] | string;
+    };
     /** @description A participant that did not follow the decision. */
     SplitView: {
       /** @description Its branch. */

@@ -1,10 +1,11 @@
 //! The rows that every store keeps of an ended transaction or saga.
 
-use uuid::{Builder, Uuid};
+use uuid::{Builder, Uuid, Version};
 
-use super::transaction_to_bytes;
 use super::wire::saga_to_bytes;
+use super::{saga_from_bytes, transaction_to_bytes};
 use crate::message::hash_parts;
+use crate::port::StoreError;
 use crate::saga::Saga;
 use crate::time::Timestamp;
 use crate::transaction::{Transaction, TransactionId};
@@ -58,6 +59,21 @@ impl ArchiveRow {
             });
         }
         rows
+    }
+
+    /// The saga in this row; `None` if it holds something else.
+    pub(crate) fn into_saga(self) -> Result<Option<Saga>, StoreError> {
+        Self::read_saga(self.id, self.record)
+    }
+
+    pub(crate) fn read_saga(id: Uuid, record: Vec<u8>) -> Result<Option<Saga>, StoreError> {
+        // The other rows have ids of other versions.
+        if id.get_version() != Some(Version::SortRand) {
+            return Ok(None);
+        }
+
+        let saga = saga_from_bytes(record);
+        saga.map(Some).map_err(|error| StoreError::Corrupt(format!("archived saga {id}: {error}")))
     }
 
     pub(crate) fn saga_key_id(owner: &str, key: &str) -> Uuid {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{MessageId, SagaId};
 use crate::saga::{Definition, Report, Resolution};
+use crate::time::Timestamp;
 
 /// A command about sagas. Needs [`Formats::V0_3`](super::Formats::V0_3). Replies with `Saga`, unless it says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,4 +55,11 @@ pub enum SagaCommand {
     },
     /// Makes all open sagas stuck, after a recovery. Replies with `Done`.
     MarkRestored,
+    /// Erases a saga if it has ended, and is not forgotten yet. Needs [`Formats::V0_4`](super::Formats::V0_4). Replies with `Done`.
+    Erase {
+        /// The saga.
+        id: SagaId,
+        /// The time that it shows.
+        at: Timestamp,
+    },
 }

@@ -74,6 +74,15 @@ pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedRe
             record_restored(state);
             Ok(CachedReply::Done)
         }
+        SagaCommand::Erase { id, at } => {
+            check_formats(state, Formats::V0_4)?;
+            if let Some(saga) = state.sagas.ended().get(id) {
+                let mut saga = Saga::clone(saga);
+                saga.erase(*at);
+                state.sagas.put(saga);
+            }
+            Ok(CachedReply::Done)
+        }
     }
 }
 

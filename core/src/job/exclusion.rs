@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use super::{Action, JobSpec};
 use crate::hold;
 use crate::message::{Record, Status};
+use crate::saga::Sagas;
 use crate::time::Timestamp;
 
 /// Why a job leaves a message alone.
@@ -27,6 +28,14 @@ pub enum Exclusion {
     Resent,
     /// It is a subscriber's copy, and the job takes its publication.
     TopicCopy,
+    /// Its content is erased.
+    Erased,
+    /// It may still be delivered.
+    Open,
+    /// It is a dead letter, which may be replayed.
+    DeadLetter,
+    /// Its saga has not ended.
+    OpenSaga,
 }
 
 impl Exclusion {
@@ -39,6 +48,8 @@ impl Exclusion {
             Action::Cancel => {
                 return (message.saga().is_some() && spec.selector.ids.is_empty()).then_some(Self::SagaStep);
             }
+            Action::Resend | Action::Erase if message.erased_at().is_some() => return Some(Self::Erased),
+            Action::Erase => return None,
             Action::Resend => {}
         }
 
@@ -61,6 +72,24 @@ impl Exclusion {
         }
     }
 
+    /// Why this message cannot be erased yet, if it cannot.
+    #[must_use]
+    pub fn from_erasure(record: &Record, sagas: &Sagas) -> Option<Self> {
+        if record.message.saga().is_some_and(|saga| sagas.open().contains_key(&saga.origin.id)) {
+            Some(Self::OpenSaga)
+        } else if record.status == Status::DeadLetter {
+            Some(Self::DeadLetter)
+        } else {
+            record.status.is_open().then_some(Self::Open)
+        }
+    }
+
+    /// Whether an erasure leaves content behind for this reason.
+    #[must_use]
+    pub const fn keeps_content(self) -> bool {
+        matches!(self, Self::Open | Self::DeadLetter | Self::OpenSaga)
+    }
+
     /// The name used in interfaces.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -71,6 +100,10 @@ impl Exclusion {
             Self::Ordered => "ordered",
             Self::Resent => "resent",
             Self::TopicCopy => "topic_copy",
+            Self::Erased => "erased",
+            Self::Open => "open",
+            Self::DeadLetter => "dead_letter",
+            Self::OpenSaga => "open_saga",
         }
     }
 
@@ -85,6 +118,10 @@ impl Exclusion {
             Self::Ordered => "ordered by a key, so it would arrive after newer ones; resend by id",
             Self::Resent => "made by an earlier resend",
             Self::TopicCopy => "copied from a publication, which is resent itself",
+            Self::Erased => "already erased",
+            Self::Open => "still to be delivered; wait for that, or cancel it",
+            Self::DeadLetter => "kept as a dead letter; replay or discard it first",
+            Self::OpenSaga => "part of a saga that has not ended; wait for that, or abort the saga",
         }
     }
 }

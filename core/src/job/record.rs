@@ -102,6 +102,12 @@ impl JobCursor {
     pub const UNKEYED: Self = Self { list: 102, after: None };
 }
 
+impl JobCursor {
+    /// The sagas that have ended, which an erasure goes through after the messages. Their ids take the place of message ids, here
+    /// and in a page.
+    pub const SAGAS: Self = Self { list: 103, after: None };
+}
+
 /// The targets that a job has passed over because their backlogs were full, each with its own cursor, or `None` once it is done.
 /// The job's common cursor skips the messages of all of them.
 pub type DeferredTargets = BTreeMap<ServiceName, Option<JobCursor>>;

@@ -2,20 +2,39 @@
 
 use std::time::Instant;
 
-use super::{Exclusion, JobCursor, JobSpec};
-use crate::id::MessageId;
+use super::{Action, Exclusion, JobCursor, JobSpec, erasure};
+use crate::id::{MessageId, SagaId};
 use crate::message::{Cursor, Filter, ListOrder, Record};
 use crate::port::{Consistency, MessageStore, StoreError};
+use crate::saga::Sagas;
 
 /// A part of the messages.
 #[derive(Clone, Debug, Default)]
 pub struct ScanPage {
     /// The messages that belong to the job. There may be none in this part, although others follow.
     pub records: Vec<Record>,
-    /// The reason for each message that meets the filter, but does not belong to the job.
-    pub excluded: Vec<Exclusion>,
+    /// The sagas that an erasure takes.
+    pub sagas: Vec<SagaId>,
+    /// The messages that meet the filter, but do not belong to the job.
+    pub excluded: Vec<(MessageId, Exclusion)>,
     /// Where the next part begins; `None` at the end.
     pub next: Option<JobCursor>,
+}
+
+impl ScanPage {
+    pub(super) fn new(
+        mut records: Vec<Record>,
+        find_exclusion: impl Fn(&Record) -> Option<Exclusion>,
+        next: Option<JobCursor>,
+    ) -> Self {
+        let mut excluded = Vec::new();
+        records.retain(|record| {
+            let exclusion = find_exclusion(record);
+            excluded.extend(exclusion.map(|exclusion| (record.message.id, exclusion)));
+            exclusion.is_none()
+        });
+        Self { records, sagas: Vec::new(), excluded, next }
+    }
 }
 
 /// Messages, and the id after which more follow.
@@ -27,11 +46,16 @@ type Part = (Vec<Record>, Option<MessageId>);
 /// The store cannot be read.
 pub async fn scan(
     store: &dyn MessageStore,
+    sagas: &Sagas,
     spec: &JobSpec,
     place: JobCursor,
     limit: u32,
     deadline: Instant,
 ) -> Result<ScanPage, StoreError> {
+    if spec.action == Action::Erase {
+        return erasure::scan(store, sagas, spec, place, limit, deadline).await;
+    }
+
     let statuses = spec.statuses();
     let list = JobCursor { after: None, ..place };
     let (status, next_list) = match list {
@@ -47,7 +71,7 @@ pub async fn scan(
 
     let (mut records, after) = if spec.selector.ids.is_empty() {
         let order = if list == JobCursor::UNKEYED { ListOrder::OldestFirst } else { ListOrder::NewestFirst };
-        let filter = Filter { order, ..spec.filter(status) };
+        let filter = Filter { order, ..spec.filter(Some(status)) };
         let page = store.list(&filter, place.after.map(Cursor), limit).await?;
         (page.items, page.next.map(|cursor| cursor.0))
     } else {
@@ -62,15 +86,8 @@ pub async fn scan(
     };
     records.retain(|record| record.status == status && is_in_list(record) && spec.matches(record));
 
-    let mut excluded = Vec::new();
-    records.retain(|record| {
-        let exclusion = Exclusion::find(spec, record, spec.started_at);
-        excluded.extend(exclusion);
-        exclusion.is_none()
-    });
-
     let next = after.map(|after| JobCursor { after: Some(after), ..place }).or(next_list);
-    Ok(ScanPage { records, excluded, next })
+    Ok(ScanPage::new(records, |record| Exclusion::find(spec, record, spec.started_at), next))
 }
 
 /// Reads the next part for a job that names its messages, newest first.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::breaker::is_valid_comment;
+use crate::control::Formats;
 use crate::delivery::{LEASE_EXPIRED_ERROR, TransportError, status_error_message};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Filter, Record, Status};
+use crate::message::{Filter, MAX_LABEL_CHARS, Record, Status};
 use crate::time::Timestamp;
 
 /// Most messages that a job can name.
@@ -19,7 +20,7 @@ pub const MAX_PER_SECOND: u32 = 10_000;
 /// Longest text of a condition, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
 /// By how much the clocks of two nodes may differ. A job never takes a message twice, whatever the clocks say.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
+pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// What is done with each message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,6 +33,8 @@ pub enum Action {
     Cancel,
     /// Sends a message that has ended again, as a new one.
     Resend,
+    /// Erases the content of a message or a saga that has ended. Needs the formats of version 0.4.
+    Erase,
 }
 
 impl Action {
@@ -43,7 +46,14 @@ impl Action {
             Self::Discard => "discard",
             Self::Cancel => "cancel",
             Self::Resend => "resend",
+            Self::Erase => "erase",
         }
+    }
+
+    /// The formats that a job needs for it.
+    #[must_use]
+    pub const fn formats(self) -> Formats {
+        if matches!(self, Self::Erase) { Formats::V0_4 } else { Formats::V0_2 }
     }
 
     /// Whether it is for dead letters, and not for other messages.
@@ -65,6 +75,8 @@ impl Action {
             Self::Replay | Self::Discard => (&[Status::DeadLetter], 1),
             Self::Cancel => (&[Status::Pending, Status::Retrying], 2),
             Self::Resend => (&[Status::Delivered, Status::Cancelled, Status::Expired, Status::Discarded], 1),
+            // It reads all states as one list.
+            Self::Erase => (&[], 0),
         }
     }
 }
@@ -92,6 +104,10 @@ pub struct Selector {
     pub before: Option<Timestamp>,
     /// One of these; any message if empty.
     pub ids: Arc<[MessageId]>,
+    /// With this correlation id. Only for [`Action::Erase`].
+    pub correlation_id: Option<Arc<str>>,
+    /// Whether `target` is a topic, and stands for the copies of its publications, too. Only for [`Action::Erase`].
+    pub with_copies: bool,
 }
 
 /// The specification of a job.
@@ -132,6 +148,7 @@ impl JobSpec {
             ensure(fits, pointer, format!("must have 1 to {MAX_TEXT_BYTES} bytes"))?;
         }
         ensure(selector.ids.len() <= MAX_IDS, "/filter/ids", format!("must have at most {MAX_IDS} items"))?;
+        self.check_erasure()?;
         let (possible, _) = self.action.statuses();
         let words: Vec<&str> = possible.iter().map(|status| status.as_str()).collect();
         let fits = selector.status.is_none_or(|status| possible.contains(&status));
@@ -142,6 +159,34 @@ impl JobSpec {
         let remark = "must be 1 to 200 bytes without control characters";
         ensure(is_valid_comment(&self.by), "/by", remark.into())?;
         ensure(self.reason.as_deref().is_none_or(is_valid_comment), "/reason", remark.into())
+    }
+
+    /// An erasure takes only conditions that hold alike for a publication and its copies, and that a saga can meet.
+    fn check_erasure(&self) -> Result<(), FieldError> {
+        let selector = &self.selector;
+        let refuse = |name: &str, detail: &str| Err(FieldError::invalid(format!("/filter/{name}"), detail));
+
+        if let Some(id) = &selector.correlation_id {
+            if self.action != Action::Erase {
+                return refuse("correlation_id", "works only with the action erase");
+            }
+            if !(1..=MAX_LABEL_CHARS).contains(&id.chars().count()) {
+                return refuse("correlation_id", &format!("must have 1 to {MAX_LABEL_CHARS} characters"));
+            }
+        }
+
+        let unsupported = [
+            ("status", selector.status.is_some()),
+            ("error_contains", selector.error_contains.is_some()),
+            ("http_status", selector.http_status.is_some()),
+            ("ids", !selector.ids.is_empty()),
+        ];
+        match unsupported.into_iter().find(|(_, is_set)| *is_set && self.action == Action::Erase) {
+            Some((name, _)) => {
+                refuse(name, "does not work with the action erase: erase single messages by their ids")
+            }
+            None => Ok(()),
+        }
     }
 
     /// The states whose messages the job goes through, in this order.
@@ -159,12 +204,13 @@ impl JobSpec {
     }
 
     /// What the store can filter by itself, so that it reads no other messages.
-    pub(super) fn filter(&self, status: Status) -> Filter {
+    pub(super) fn filter(&self, status: Option<Status>) -> Filter {
         let selector = &self.selector;
         let is_created = !self.action.is_for_dead_letters();
         Filter {
-            status: Some(status),
-            target: selector.target.clone(),
+            status,
+            target: selector.target.clone().filter(|_| !selector.with_copies),
+            correlation_id: selector.correlation_id.clone(),
             sender: selector.sender.clone(),
             message_type: selector.message_type.clone(),
             // The times of a job for dead letters are times of death. A letter that died after a time may have been created
@@ -181,7 +227,7 @@ impl JobSpec {
         }
     }
 
-    /// Whether the job is for this message.
+    /// Whether the job is for this message. Only the store can check its correlation id.
     #[must_use]
     pub fn matches(&self, record: &Record) -> bool {
         let selector = &self.selector;
@@ -191,7 +237,9 @@ impl JobSpec {
         // A request that bounds the set itself does not depend on the clock of the node that took it.
         let is_bounded = selector.before.is_some() || !selector.ids.is_empty();
         let latest = if is_bounded { self.started_at.plus(MAX_CLOCK_SKEW) } else { self.started_at };
-        selector.target.as_ref().is_none_or(|target| *target == message.target)
+        let topic = message.publication().filter(|_| selector.with_copies).map(|(topic, _)| topic);
+
+        selector.target.as_ref().is_none_or(|target| *target == message.target || topic == Some(target))
             && selector.sender.as_ref().is_none_or(|sender| *sender == message.sender)
             && selector.message_type.as_ref().is_none_or(|kind| *kind == message.message_type)
             && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
@@ -263,7 +311,7 @@ mod tests {
         let mut spec = order(Action::Replay);
         spec.selector.reason = Some("exhausted".into());
         spec.selector.http_status = Some(503);
-        let filter = spec.filter(Status::DeadLetter);
+        let filter = spec.filter(Some(Status::DeadLetter));
         assert_eq!(filter.dead_reason, Some(DeadReason::Exhausted));
         assert_eq!(filter.error, dead(7, 5_000).error_message);
     }

@@ -28,7 +28,7 @@ const MAX_FIELDS: usize = 3 * FieldError::MAX_LISTED;
 /// Longest `ttl_seconds`: ten years.
 const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// The longest `correlation_id` and `reply_to`, in characters.
-pub(super) const MAX_LABEL_CHARS: usize = 255;
+pub(crate) const MAX_LABEL_CHARS: usize = 255;
 /// How long a sender may take to decide about a held message before it is asked, in seconds.
 const DEFAULT_CHECK_AFTER_S: i64 = 60;
 /// The longest such time: a day.

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::id::{MessageId, ServiceName};
 use crate::origin::{SagaContext, SagaOrigin, ScheduleOrigin};
+use crate::time::Timestamp;
 
 /// The extras of a message. Checksums cover their JSON text, so do not reorder the fields, and write a new one only if it is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,9 @@ pub struct Extras {
     /// formats of version 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_as_of: Option<i64>,
+    /// When its content was erased. Needs the formats of version 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub erased_at: Option<Timestamp>,
 }
 
 /// What the message of a saga carries.

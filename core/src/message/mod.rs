@@ -23,6 +23,7 @@ pub use dead_letter_budget::DeadLetterBudget;
 pub use dead_letter_group::{DeadGroup, DeadGroups};
 pub(crate) use derived_id::hash_parts;
 pub use derived_id::{derived_id, late_due_time};
+pub(crate) use draft::MAX_LABEL_CHARS;
 pub use draft::{Draft, is_ordering_key};
 pub use extras::{Extras, SagaExtras};
 pub use fair_queue::{FairQueue, QueueStats};

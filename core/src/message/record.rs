@@ -215,4 +215,11 @@ impl Attempt {
 
     /// The error class of a response that was to be kept as a reply, but is too long, incomplete or not text.
     pub const REPLY_CUT: &str = "reply_cut";
+
+    /// Whether its response lists the subscribers of a publication. Only the fan-out delivers as a node without calling an
+    /// instance, so no target's response can pass for that.
+    #[must_use]
+    pub fn is_fan_out(&self) -> bool {
+        self.outcome == AttemptOutcome::Delivered && self.node != NodeId::CONSUMER && self.instance.is_none()
+    }
 }

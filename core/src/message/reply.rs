@@ -24,7 +24,8 @@ impl Record {
     /// attempts.
     #[must_use]
     pub fn reply(&self) -> Option<ReplyView> {
-        let last = self.attempts.last().filter(|_| self.message.keeps_reply())?;
+        let has_reply = self.message.keeps_reply() && self.message.erased_at().is_none();
+        let last = self.attempts.last().filter(|_| has_reply)?;
         let consumer_status = match (self.status, last.outcome) {
             (Status::Delivered, AttemptOutcome::Delivered) => 200,
             (Status::DeadLetter | Status::Discarded, AttemptOutcome::Rejected) => 422,

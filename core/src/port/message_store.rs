@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
+use crate::control::ArchiveRow;
 use crate::delivery::DeadReason;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
@@ -304,6 +306,17 @@ pub enum RetryScope {
     All,
 }
 
+/// What one write erases.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Erasure {
+    /// The messages. One that has not reached a final state stays as it is.
+    pub messages: Vec<MessageId>,
+    /// An erased saga. It takes the place of the row in the archive, or is added.
+    pub saga: Option<ArchiveRow>,
+    /// The time that the messages show, unless they were erased before.
+    pub at: Timestamp,
+}
+
 /// Where messages are kept. Every method reports everything that it does; [`StoreError`] says what is certain after a failure.
 #[async_trait]
 pub trait MessageStore: Send + Sync + 'static {
@@ -360,6 +373,18 @@ pub trait MessageStore: Send + Sync + 'static {
 
     /// Discards a dead letter.
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
+
+    /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. Returns the state of each message, in order;
+    /// `None` if there is no such message. Needs the formats of version 0.4.
+    async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError>;
+
+    /// The first `limit` rows of the archive whose ids are not below `from`, by id. Sees every write acknowledged before the call.
+    async fn list_archive(
+        &self,
+        from: Uuid,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<Vec<ArchiveRow>, StoreError>;
 
     /// Makes up to `limit` messages of a target due now that wait only for their next retry. Returns how many; there may be more
     /// if these are `limit`. Messages whose sender has set a time keep it.

@@ -43,8 +43,8 @@ pub use markers::{ControlReader, MarkerStatus, MarkerStore};
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
     AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, Backlog, BacklogBound, BacklogLimits,
-    CancelOutcome, Consistency, DeadLetterLimits, DeadLetterOutcome, KeyUse, MessageStore, RetentionCutoff,
-    RetryScope, Scheduled, StoreError, SweepReport,
+    CancelOutcome, Consistency, DeadLetterLimits, DeadLetterOutcome, Erasure, KeyUse, MessageStore,
+    RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, is_cacheable};

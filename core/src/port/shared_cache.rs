@@ -32,4 +32,7 @@ pub trait SharedCache: Send + Sync + 'static {
 
     /// Keeps a finished message for at most `ttl`. Does nothing unless [`is_cacheable`] holds for its state.
     async fn put_finished(&self, record: &Record, ttl: Duration) -> Result<(), CacheError>;
+
+    /// Removes these messages. If the cache cannot be reached, they stay until their `ttl` is over.
+    async fn forget_finished(&self, ids: &[MessageId]);
 }

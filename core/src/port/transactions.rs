@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use uuid::{Uuid, Version};
+use uuid::Uuid;
 
 use super::StoreError;
-use crate::control::{ArchiveRow, saga_from_bytes, transaction_from_bytes};
+use crate::control::{ArchiveRow, transaction_from_bytes};
 use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{HoldKind, Status};
 use crate::saga::Saga;
@@ -120,12 +120,8 @@ pub trait TransactionStore: Send + Sync + 'static {
 
     /// An archived saga, as it ended.
     async fn archived_saga(&self, id: SagaId, deadline: Instant) -> Result<Option<Saga>, StoreError> {
-        // The other rows have ids of other versions.
-        if id.0.get_version() != Some(Version::SortRand) {
-            return Ok(None);
-        }
-        let read = self.read_archive(id.0, deadline).await?.map(saga_from_bytes).transpose();
-        read.map_err(|error| StoreError::Corrupt(format!("archived saga {id}: {error}")))
+        let record = self.read_archive(id.0, deadline).await?;
+        record.map_or(Ok(None), |record| ArchiveRow::read_saga(id.0, record))
     }
 
     /// The archived saga that `owner` started with this idempotency key.

@@ -227,6 +227,8 @@ pub struct Saga {
     pub created_at: Timestamp,
     /// When it last moved, became stuck, or ended.
     pub updated_at: Timestamp,
+    /// When its contents and replies were erased.
+    pub erased_at: Option<Timestamp>,
 }
 
 impl Saga {
@@ -338,8 +340,13 @@ impl Saga {
         Some(NewMessage {
             expires_at: self.expires_at(),
             traceparent: self.definition.traceparent.clone(),
-            ..template.to_message(self.current.message, &format!("saga:{}", self.id), extras, now, max_age)
+            ..template.to_message(self.current.message, &self.correlation_id(), extras, now, max_age)
         })
+    }
+
+    /// The correlation id of its messages that have none of their own.
+    pub(crate) fn correlation_id(&self) -> String {
+        format!("saga:{}", self.id)
     }
 
     /// JSON text of the replies to the actions that are done. The names of steps hold nothing that JSON escapes.

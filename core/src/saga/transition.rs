@@ -62,6 +62,7 @@ impl Saga {
             progress: Progress::Active,
             cause: None,
             was_restored: false,
+            erased_at: None,
             history: Vec::new(),
             current: Move::new(0, SagaPhase::Action, id.0, now),
             created_at: now,

@@ -57,6 +57,7 @@ impl<'a> Publication<'a> {
             strict: false,
             replaces: None,
             topic_as_of: None,
+            erased_at: None,
             schedule: message.schedule().cloned(),
         };
         Self {
@@ -186,13 +187,7 @@ pub fn is_publication(record: &Record) -> bool {
 /// attempts.
 #[must_use]
 pub fn copies_of(record: &Record) -> Option<Vec<(ServiceName, MessageId)>> {
-    // Only the fan-out delivers as a node without calling an instance. So no target's response can pass for this one.
-    let is_fan_out = |attempt: &&Attempt| {
-        attempt.outcome == AttemptOutcome::Delivered
-            && attempt.node != NodeId::CONSUMER
-            && attempt.instance.is_none()
-    };
-    let response = record.attempts.last().filter(is_fan_out)?.response.as_deref()?;
+    let response = record.attempts.last().filter(|attempt| attempt.is_fan_out())?.response.as_deref()?;
     let FanOutResponse { subscribers } = serde_json::from_str(response).ok()?;
     let with_id = |subscriber: ServiceName| {
         let id = copy_id(record.message.id, record.message.created_at, subscriber.as_str());

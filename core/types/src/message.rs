@@ -42,6 +42,10 @@ pub struct MessageView<'a> {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub contents_hidden: bool,
+    /// When its content, its metadata and the answers to its attempts were erased. `contents_hidden` is then true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub erased_at: Option<Timestamp>,
     /// Messages with higher priority go first.
     pub priority: u8,
     /// Messages with the same target and key are delivered one at a time, in order.

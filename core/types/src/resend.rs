@@ -32,6 +32,9 @@ pub enum ResendError {
     /// It was held, and never released.
     #[error("neither its sender nor its transaction released the message, so its target must not get it")]
     Unreleased,
+    /// Its content is gone.
+    #[error("the content of the message was erased, so it cannot be sent again")]
+    Erased,
     /// Its metadata is not a JSON object.
     #[error(transparent)]
     Metadata(#[from] serde_json::Error),
@@ -59,6 +62,7 @@ impl MessageView<'_> {
             content,
             metadata,
             contents_hidden,
+            erased_at,
             priority,
             max_retries,
             ordering_key,
@@ -88,6 +92,9 @@ impl MessageView<'_> {
             reply: _,
             copies: _,
         } = self;
+        if erased_at.is_some() {
+            return Err(ResendError::Erased);
+        }
         if let Some(saga) = saga {
             return Err(ResendError::Saga(saga.id));
         }

@@ -10,6 +10,7 @@ pub(crate) struct Metrics {
     history: Gauge,
     full_in: Gauge,
     pub(crate) trimmed: IntCounter,
+    pub(crate) erasure_pending: Gauge,
 }
 
 impl Metrics {
@@ -39,6 +40,10 @@ impl Metrics {
                 "Time until the store fills the disk at its growth of the last hour, in seconds; +Inf if it does not",
             )?,
             trimmed,
+            erasure_pending: gauge(
+                "hub_store_erasure_pending_seconds",
+                "Age of the first erasure whose content this node's database file may still hold, in seconds; 0 if none",
+            )?,
         })
     }
 

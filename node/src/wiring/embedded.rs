@@ -6,7 +6,7 @@ use std::time::Duration;
 use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::id::NodeId;
-use hub_core::port::{Clock as _, Group};
+use hub_core::port::{Check, Clock as _, Group};
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::disk_check;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
@@ -65,6 +65,7 @@ pub(crate) async fn open(
         sqlite::Options { folder: folder.path().join("messages").join("db"), readers: READ_CONNECTIONS };
     let machine = options.open(Arc::clone(&feed)).await?;
     let reader = machine.reader();
+    let compactor = machine.compactor();
     let mut options = groups::options(context, folder, Group::Messages);
     options.checkpoint_every = CHECKPOINT_ENTRIES;
     options.log.max_bytes = log_bytes(context, folder);
@@ -109,6 +110,7 @@ pub(crate) async fn open(
         status: store_status.clone(),
         check: history_check.clone(),
     };
+    let erasure_check = start_compaction(context, compactor, &monitor);
     limit_history(context, control, monitor);
 
     let store = Arc::new(store);
@@ -119,6 +121,7 @@ pub(crate) async fn open(
         std::iter::once(disk_check(*headroom.borrow()))
             .chain(database.damage_check())
             .chain(history_check.get().as_ref().clone())
+            .chain(erasure_check.get().as_ref().clone())
             .collect()
     });
     Ok(MessagePlane {
@@ -157,6 +160,25 @@ fn limit_history(context: &NodeContext, control: &ControlGroup, monitor: history
     };
     context.tasks.spawn_worker(watcher("store_monitor"), monitor);
     context.tasks.spawn_worker(watcher("history_trimmer"), trimmer);
+}
+
+/// Starts the compaction after erasures, and returns its check.
+fn start_compaction(
+    context: &NodeContext,
+    compactor: sqlite::Compactor,
+    monitor: &history::StoreMonitor,
+) -> Reloadable<Option<Check>> {
+    let check = Reloadable::from(None);
+    let worker = history::CompactionWorker {
+        context: context.clone(),
+        folder: monitor.folder.clone(),
+        store: monitor.store.clone(),
+        compactor,
+        pending: monitor.metrics.erasure_pending.clone(),
+        check: check.clone(),
+    };
+    context.tasks.spawn_worker(TaskKind { name: "compaction", ..TASK }, worker);
+    check
 }
 
 /// Lets another node lead while this one rebuilds an index, and so applies nothing.

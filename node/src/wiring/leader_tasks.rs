@@ -19,7 +19,7 @@ const fn task(name: &'static str) -> TaskKind {
 }
 
 /// Starts the audit writer, the rescheduler and the jobs. They only work while this node leads.
-pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandles) {
+pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandles, cache: &Cache) {
     let leadership = &handles.control.watch.view;
     let audit_writer = BreakerAuditWriter::new(breaker_audit::Ports {
         state: groups.state.clone(),
@@ -41,6 +41,7 @@ pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandl
         leadership: leadership.clone(),
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.store),
+        cache: Arc::clone(&cache.port),
         backlog: context.settings.select(|config| config.messages.backlog()),
         max_age: context.settings.select(|config| config.messages.max_age),
         clock: context.dyn_clock(),

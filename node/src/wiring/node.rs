@@ -458,7 +458,7 @@ fn start_state_watchers(
     let exporter =
         BreakerStateExporter::new(&context.registry, groups.state.clone()).map_err(metrics_error)?;
     context.tasks.spawn_worker(task("breaker_state"), exporter);
-    leader_tasks::start(context, groups, handles);
+    leader_tasks::start(context, groups, handles, cache);
     leader_tasks::start_projectors(context, groups, handles, cache);
     Ok(())
 }

@@ -17,6 +17,8 @@ use super::{row, settle};
 const INSERT: &str = "INSERT INTO archive (id, ended_at, record) SELECT a.id, hub_time(a.ended_at), a.record \
      FROM unnest($1::uuid[], $2::int8[], $3::bytea[]) AS a(id, ended_at, record) ORDER BY a.id ON CONFLICT (id) DO NOTHING";
 pub(super) const SELECT: &str = "SELECT a.record FROM archive a WHERE a.id = $1";
+pub(super) const LIST: &str = "SELECT a.id, hub_millis(a.ended_at) AS ended_at, a.record FROM archive a \
+     WHERE a.id >= $1 ORDER BY a.id LIMIT $2";
 /// Deletes the oldest rows, up to those of `$2` transactions. Skips rows that another hub is deleting. The second row of a
 /// transaction does not count: its id has another UUID version than that of any transaction.
 pub(super) const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT a.id, a.ended_at FROM archive a \
@@ -60,6 +62,26 @@ pub(super) async fn write(
 pub(super) async fn read(inner: &Inner, id: Uuid, deadline: Instant) -> Result<Option<Vec<u8>>, PgError> {
     let rows = inner.reads.read("reading the archive", deadline, || sqlx::query(SELECT).bind(id)).await?;
     rows.first().map(row::scalar).transpose()
+}
+
+/// Reads the first rows from an id on.
+pub(super) async fn list(
+    inner: &Inner,
+    from: Uuid,
+    limit: u32,
+    deadline: Instant,
+) -> Result<Vec<ArchiveRow>, PgError> {
+    let query = || sqlx::query(LIST).bind(from).bind(i64::from(limit));
+    let rows = inner.reads.read("reading the archive", deadline, query).await?;
+
+    let read = |row| {
+        Ok(ArchiveRow {
+            id: row::get(row, "id")?,
+            ended_at: row::time(row, "ended_at")?,
+            record: row::get(row, "record")?,
+        })
+    };
+    rows.iter().map(read).collect()
 }
 
 /// Deletes old transactions; returns whether there may be more.

@@ -25,6 +25,7 @@ mod dead_letter_retention;
 mod dispatch;
 #[cfg(test)]
 mod encoding_tests;
+mod erasure;
 mod error;
 mod expedite;
 mod held;

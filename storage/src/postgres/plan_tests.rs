@@ -23,7 +23,7 @@ use super::{
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-fn statements() -> [(&'static str, &'static str); 52] {
+fn statements() -> [(&'static str, &'static str); 54] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
     [
         ("promote", PROMOTE.as_str()),
@@ -78,6 +78,8 @@ fn statements() -> [(&'static str, &'static str); 52] {
         ("expire held", sweep::EXPIRE_HELD),
         ("archived", archive::SELECT),
         ("prune archive", archive::PRUNE),
+        ("list archive", archive::LIST),
+        ("erase", super::erasure::ERASE),
     ]
 }
 

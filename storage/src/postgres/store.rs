@@ -11,7 +11,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
-    DeliveryQueue, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore, QueueSignal,
+    DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore, QueueSignal,
     RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
@@ -21,8 +21,8 @@ use super::error::PgError;
 use super::inner::Inner;
 use super::setup::PARTITION_RIGHTS_HINT;
 use super::{
-    accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, expedite, held,
-    list, record, settle, sweep,
+    accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, erasure, expedite,
+    held, list, record, settle, sweep,
 };
 use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
@@ -124,6 +124,19 @@ impl MessageStore for Store {
 
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {
         commands::discard(&self.inner, id, deadline).await
+    }
+
+    async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        erasure::erase(&self.inner, &erasure, deadline).await
+    }
+
+    async fn list_archive(
+        &self,
+        from: Uuid,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<Vec<ArchiveRow>, StoreError> {
+        archive::list(&self.inner, from, limit, deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn expedite_retries(

@@ -97,6 +97,15 @@ impl CacheClient {
         .await
     }
 
+    pub(super) async fn delete_records(&self, ids: &[MessageId]) -> Result<(), ClientError> {
+        let keys: Vec<_> = ids.iter().map(|id| self.record_key(*id)).collect();
+        self.call(self.timeout, |mut manager| {
+            let command = redis::cmd("DEL").arg(&keys).to_owned();
+            async move { command.query_async(&mut manager).await }
+        })
+        .await
+    }
+
     fn record_key(&self, id: MessageId) -> String {
         format!("{}:ended:{RECORD_FORMAT_VERSION}:{}:{id}", self.namespace, self.generation)
     }

@@ -257,4 +257,14 @@ impl SharedCache for Handle {
         }
         Ok(())
     }
+
+    async fn forget_finished(&self, ids: &[MessageId]) {
+        let inner = &self.0;
+        if inner.is_shared()
+            && !ids.is_empty()
+            && let Err(error) = inner.client.delete_records(ids).await
+        {
+            inner.fall_back(&error);
+        }
+    }
 }

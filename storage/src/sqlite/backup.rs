@@ -104,16 +104,24 @@ pub(super) async fn copy(
             Some(needed) => copy_needed(source, &copy.path, needed).await,
         }
     };
-    tokio::select! {
-        written = write => written?,
-        error = keep_synced(&copy.file) => return Err(error),
-    }
+    while_syncing(&copy.file, write).await?;
 
     let mut connection = connect_immutable(&copy.path).await?;
     (copy.mark, _) = table::machine::read_state(&mut connection).await?;
     connection.close().await.map_err(DbError::sql(DURING))?;
     copy.size = copy.file.metadata().map_err(DbError::file(DURING))?.len();
     Ok(Arc::new(copy))
+}
+
+/// Runs `write`, and syncs the file that it fills now and then.
+pub(super) async fn while_syncing(
+    file: &Arc<File>,
+    write: impl Future<Output = Result<(), DbError>>,
+) -> Result<(), DbError> {
+    tokio::select! {
+        written = write => written,
+        error = keep_synced(file) => Err(error),
+    }
 }
 
 async fn keep_synced(file: &Arc<File>) -> DbError {
@@ -126,7 +134,7 @@ async fn keep_synced(file: &Arc<File>) -> DbError {
     }
 }
 
-async fn copy_all(source: &Path, target: &Path) -> Result<(), DbError> {
+pub(super) async fn copy_all(source: &Path, target: &Path) -> Result<(), DbError> {
     let mut connection =
         database::options(source).read_only(true).connect().await.map_err(DbError::sql(DURING))?;
     let _interrupt = database::interrupt_on_drop(&mut connection).await?;
@@ -176,7 +184,7 @@ async fn copy_script(connection: &mut SqliteConnection) -> Result<String, DbErro
     for (_, table, _) in schema.iter().filter(|(kind, ..)| kind == "table") {
         let filter = match table.as_str() {
             "messages" => "WHERE seq IN needed",
-            "attempts" | "release_places" => {
+            "attempts" | "release_places" | "erasures" => {
                 "WHERE id IN (SELECT m.id FROM live.messages m NOT INDEXED WHERE m.seq IN needed)"
             }
             _ => "",

@@ -8,6 +8,7 @@ use super::error::DbError;
 
 const POINTER: &str = "current";
 const POINTER_TEMP: &str = "current.part";
+const SPOOL: &str = "spool.part";
 const FIRST_DATABASE: &str = "messages-0.db";
 
 /// The folder, and the name of its current database. Its functions block.
@@ -49,6 +50,16 @@ impl DatabaseFolder {
         self.path.join(&self.current)
     }
 
+    /// The database with this name.
+    pub(super) fn path_of(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// Where a compaction creates its spool.
+    pub(super) fn spool_path(&self) -> PathBuf {
+        self.path.join(SPOOL)
+    }
+
     /// Where a copy is stored until it has been checked.
     pub(super) fn temp_path(&self) -> PathBuf {
         self.path.join("incoming.part")
@@ -67,11 +78,20 @@ impl DatabaseFolder {
         sync_folder(&self.path)
     }
 
-    /// Makes `name` the current database, durably.
-    pub(super) fn switch(&mut self, name: &str) -> Result<(), DbError> {
+    /// Makes the names of its files durable.
+    pub(super) fn sync(&self) -> Result<(), DbError> {
+        sync_folder(&self.path)
+    }
+
+    /// Makes `name` the current database, durably. Returns the name of the old one.
+    pub(super) fn switch(&mut self, name: &str) -> Result<String, DbError> {
         write_pointer(&self.path, name)?;
-        name.clone_into(&mut self.current);
-        Ok(())
+        Ok(std::mem::replace(&mut self.current, name.to_owned()))
+    }
+
+    /// Removes a database that is not in use.
+    pub(super) fn remove(&self, name: &str) -> Result<(), DbError> {
+        remove_database(&self.path, name)
     }
 
     /// Removes every database but the current one, and unfinished files.
@@ -81,7 +101,7 @@ impl DatabaseFolder {
                 remove_database(&self.path, &name)?;
             }
         }
-        for temp in [self.temp_path(), self.path.join(POINTER_TEMP)] {
+        for temp in [self.temp_path(), self.spool_path(), self.path.join(POINTER_TEMP)] {
             remove_if_exists(&temp)?;
         }
         Ok(())
@@ -135,7 +155,7 @@ fn databases(folder: &Path) -> Result<Vec<String>, DbError> {
 fn remove_database(folder: &Path, name: &str) -> Result<(), DbError> {
     // Remove the log first: a database without its log is only out of date, but a log without its database would be applied
     // to another one.
-    for suffix in ["-wal", "-shm", ""] {
+    for suffix in ["-wal", "-shm", "-journal", ""] {
         remove_if_exists(&folder.join(format!("{name}{suffix}")))?;
     }
     Ok(())

@@ -8,8 +8,10 @@ use hub_core::port::{
     StateMachineError,
 };
 use sqlx::Connection;
+use tokio::sync::Mutex;
 
 use super::command::{Command, Reply};
+use super::compaction::Compactor;
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::feed::Feed;
@@ -32,7 +34,8 @@ pub struct Options {
 /// The state machine. See [`Options::open`].
 pub struct SqliteMachine {
     writer: Writer,
-    folder: DatabaseFolder,
+    /// Locked while the current file is replaced, and before the writer.
+    folder: Arc<Mutex<DatabaseFolder>>,
     mark: AppliedMark,
     feed: Arc<Feed>,
     reader: Reader,
@@ -49,6 +52,7 @@ impl Options {
         let mark = writer.pause().await?.state.mark().clone();
         let link = Some((writer.clone(), free_bytes, damaged));
         let reader = Reader::open(&folder.database(), self.readers.max(1), link);
+        let folder = Arc::new(Mutex::new(folder));
         Ok(SqliteMachine { writer, folder, mark, feed, reader, pin: SharedPin::default() })
     }
 }
@@ -60,6 +64,17 @@ impl SqliteMachine {
         self.reader.clone()
     }
 
+    /// The compactor of this node's database.
+    #[must_use]
+    pub fn compactor(&self) -> Compactor {
+        Compactor {
+            node: self.feed.node(),
+            writer: self.writer.clone(),
+            reader: self.reader.clone(),
+            folder: Arc::clone(&self.folder),
+        }
+    }
+
     /// The writer, with which tests damage the database.
     #[cfg(test)]
     pub(super) const fn writer(&self) -> &Writer {
@@ -68,19 +83,20 @@ impl SqliteMachine {
 
     /// Replaces the database with a copy. A bad copy changes nothing.
     async fn replace(&mut self, copy: SnapshotFile) -> Result<(), DbError> {
-        let name = snapshot::receive(&self.folder, &copy).await?;
+        let mut folder = self.folder.lock().await;
+        let name = snapshot::receive(&folder, &copy).await?;
         let mut paused = self.writer.pause().await?;
         // A failure from here on leaves the machine between two states.
         paused.state.begin_step()?;
-        self.folder.persist_temp(&name)?;
-        self.folder.switch(&name)?;
-        let path = self.folder.database();
+        folder.persist_temp(&name)?;
+        folder.switch(&name)?;
+        let path = folder.database();
         let old = paused.switch(&path).await?;
-        self.reader.switch(&path).await;
+        self.reader.switch(&path).close().await;
         old.close().await.map_err(DbError::sql("closing the replaced database"))?;
         self.mark = paused.state.mark().clone();
         self.pin = SharedPin::default();
-        self.folder.clean()?;
+        folder.clean()?;
         paused.state.end_step();
         Ok(())
     }
@@ -125,8 +141,7 @@ impl StateMachine for SqliteMachine {
     fn snapshot(&self) -> PendingSnapshot {
         let pin = self.pin.clone();
         let writer = self.writer.clone();
-        let database = self.folder.database();
-        Box::pin(async move { Ok(pin.acquire(&writer, &database).await? as Arc<dyn SnapshotReader>) })
+        Box::pin(async move { Ok(pin.acquire(&writer).await? as Arc<dyn SnapshotReader>) })
     }
 
     async fn install(&mut self, file: SnapshotFile) -> Result<(), StateMachineError> {

@@ -11,6 +11,7 @@ mod changes;
 mod checksum;
 mod column;
 pub mod command;
+mod compaction;
 mod damaged;
 mod database;
 mod error;
@@ -24,6 +25,7 @@ mod record;
 mod recount;
 mod repair;
 mod snapshot;
+mod spool;
 mod store;
 mod table;
 #[cfg(test)]
@@ -35,6 +37,7 @@ mod writer;
 
 pub use backup::NeededHistory;
 pub use command::{Command, Reply};
+pub use compaction::{CompactedCopy, Compactor};
 pub use error::DbError;
 pub use export::Export;
 pub use feed::Feed;

@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) struct PinnedDatabase {
 
 impl SharedPin {
     /// Pins the current state. While an earlier pin exists, the file can hold no newer state, so that one is returned.
-    pub(super) async fn acquire(&self, writer: &Writer, path: &Path) -> Result<Arc<PinnedDatabase>, DbError> {
+    pub(super) async fn acquire(&self, writer: &Writer) -> Result<Arc<PinnedDatabase>, DbError> {
         let mut current = self.0.lock().await;
         if let Some(pinned) = current.upgrade() {
             return Ok(pinned);
@@ -50,7 +50,7 @@ impl SharedPin {
 
         for _ in 0..PIN_ATTEMPTS {
             if let Some(paused) = writer.pause_written_back().await? {
-                let pinned = Arc::new(PinnedDatabase::open(paused, path).await?);
+                let pinned = Arc::new(PinnedDatabase::open(paused).await?);
                 *current = Arc::downgrade(&pinned);
                 return Ok(pinned);
             }
@@ -64,7 +64,8 @@ impl SharedPin {
 }
 
 impl PinnedDatabase {
-    async fn open(paused: PausedWriter, path: &Path) -> Result<Self, DbError> {
+    async fn open(paused: PausedWriter) -> Result<Self, DbError> {
+        let path = paused.path();
         let mut connection =
             database::options(path).read_only(true).connect().await.map_err(DbError::sql(DURING))?;
         sqlx::query("BEGIN").execute(&mut connection).await.map_err(DbError::sql(DURING))?;
@@ -97,7 +98,7 @@ impl SnapshotReader for PinnedDatabase {
     }
 
     fn pinned_bytes(&self) -> u64 {
-        // The log is gone if a snapshot has replaced this database.
+        // The log is gone if a snapshot or a compaction has replaced this database.
         let bytes = fs::metadata(&self.wal).map_or(0, |wal| wal.len());
         bytes.saturating_sub(self.min_wal_bytes.fetch_min(bytes, Ordering::Relaxed))
     }

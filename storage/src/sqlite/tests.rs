@@ -1,6 +1,7 @@
 //! Crashes and copies: the data on disk is either intact, or reported as damaged.
 
 mod damage;
+mod erasure;
 mod history;
 mod scan;
 mod working_set;

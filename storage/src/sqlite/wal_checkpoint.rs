@@ -92,6 +92,10 @@ impl WalCheckpointer {
         })
     }
 
+    pub(super) fn path(&self) -> &Path {
+        &self.database
+    }
+
     pub(super) fn file(&self) -> Arc<File> {
         Arc::clone(&self.file)
     }

@@ -9,8 +9,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hub_core::codec::Command as _;
@@ -27,6 +27,7 @@ use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::recount::recount;
+use super::spool::Spool;
 use super::table;
 use super::table::retention::Retention;
 use super::vacuum::{FreeBytes, Vacuum};
@@ -79,6 +80,8 @@ pub(super) struct State {
     /// stored one.
     poisoned: bool,
     damaged: DamagedMessages,
+    /// Gets the applied entries while a compaction runs.
+    spool: Weak<Mutex<Spool>>,
 }
 
 /// An open transaction.
@@ -113,6 +116,7 @@ impl Writer {
             applied_batches: Arc::clone(&applied_batches),
             poisoned: false,
             damaged,
+            spool: Weak::new(),
         };
         Ok(Self { state: Arc::new(Mutex::new(state)), connection, applied_batches })
     }
@@ -151,6 +155,18 @@ impl Writer {
     /// What the applied entries say about retention.
     pub(super) async fn retention(&self) -> Retention {
         self.state.lock().await.machine.retention.unwrap_or_default()
+    }
+
+    /// The first erasure since the file was last compacted.
+    pub(super) async fn erased_since(&self) -> Option<Timestamp> {
+        self.state.lock().await.machine.erased_since
+    }
+
+    /// Commits, and adds all later entries to `spool` for as long as that exists. Returns the index of the last committed entry.
+    pub(super) async fn start_spooling(&self, spool: &Arc<Mutex<Spool>>) -> Result<u64, DbError> {
+        let mut paused = self.commit().await?;
+        paused.state.spool = Arc::downgrade(spool);
+        Ok(paused.state.mark.index)
     }
 
     /// Waits for the running write or commit.
@@ -334,7 +350,7 @@ impl Writer {
     }
 
     /// Writes what is applied to the database file, while further entries are applied. `false` if a reader prevents that.
-    async fn write_back(&self) -> Result<bool, DbError> {
+    pub(super) async fn write_back(&self) -> Result<bool, DbError> {
         let synced = self.commit().await?.session.checkpointer.sync();
         synced.await
     }
@@ -413,6 +429,10 @@ impl State {
         entries: Vec<Entry<Command>>,
         mark: &AppliedMark,
     ) -> Result<Applied, DbError> {
+        if let Some(spool) = self.spool.upgrade() {
+            spool.lock().await.push(&entries, mark).await;
+        }
+
         let commands = entries.iter().flat_map(|entry| &entry.commands);
         let (count, bytes) = commands
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
@@ -484,6 +504,10 @@ impl State {
 }
 
 impl PausedWriter {
+    pub(super) fn path(&self) -> &Path {
+        self.session.checkpointer.path()
+    }
+
     /// The database file. Do not open it again: closing any descriptor of a file releases all of SQLite's locks on it.
     pub(super) fn file(&self) -> Arc<std::fs::File> {
         self.session.checkpointer.file()
@@ -495,9 +519,21 @@ impl PausedWriter {
         self.session.sql()
     }
 
+    /// Exchanges the databases of two writers that have applied the same entries. The working set must be empty.
+    pub(super) async fn swap(&mut self, other: &mut Self) -> Result<(), DbError> {
+        self.state.spool = Weak::new();
+        std::mem::swap(&mut self.state.machine, &mut other.state.machine);
+
+        let Session { connection, checkpointer, vacuum, .. } = &mut *self.session;
+        std::mem::swap(connection, &mut other.session.connection);
+        std::mem::swap(checkpointer, &mut other.session.checkpointer);
+        vacuum.measure(connection).await.map(drop)
+    }
+
     /// Switches to another database; returns the connection to the old one.
     pub(super) async fn switch(&mut self, path: &Path) -> Result<SqliteConnection, DbError> {
         let Self { state, session } = self;
+        state.spool = Weak::new();
         session.checkpointer.wait_idle().await?;
         session.checkpointer = WalCheckpointer::open(path)?;
         let mut connection = database::open_writer(path).await?;

@@ -8,6 +8,7 @@ mod archive;
 mod audit;
 mod blocked_keys;
 mod dead_groups;
+mod erasure;
 mod every_field;
 mod expedite;
 mod fairness;
@@ -237,5 +238,9 @@ pub fn cases() -> Vec<Case> {
         held::wakes_the_dispatcher_when_it_is_released,
         archive::keeps_what_has_ended,
         archive::forgets_what_ended_long_ago,
+        erasure::removes_content_metadata_and_responses_and_keeps_the_record,
+        erasure::leaves_open_messages_and_dead_letters,
+        erasure::keeps_the_record_of_a_fan_out,
+        erasure::an_erased_saga_stays_erased_when_it_is_archived_again,
     ]
 }

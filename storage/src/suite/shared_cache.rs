@@ -399,7 +399,11 @@ async fn shows_a_message_as_it_was_kept(nodes: &Nodes) -> CaseResult {
         ensure_eq!(nodes.first.get_finished(record.message.id).await?, None, "before it was kept");
         nodes.first.put_finished(&record, Duration::from_secs(600)).await?;
         let found = nodes.second.get_finished(record.message.id).await?;
+        let id = record.message.id;
         ensure_eq!(found, nodes.keeps.then_some(record), "as it was kept");
+
+        nodes.second.forget_finished(&[id]).await;
+        ensure_eq!(nodes.first.get_finished(id).await?, None, "after another node has erased it");
     }
     let mut large = record(9, Status::Delivered)?;
     large.message.content = format!("\"{}\"", "x".repeat(1 << 20)).into();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hub_core::audit::Record;
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
+use hub_core::control::ArchiveRow;
 use hub_core::delivery::Ack;
 use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
@@ -16,7 +17,7 @@ use hub_core::port::{
     AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, FreeSlots,
     SweepReport,
 };
-use hub_core::port::{AckOutcome, Take};
+use hub_core::port::{AckOutcome, Erasure, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
@@ -225,6 +226,14 @@ fn commands() -> Vec<(&'static str, Command)> {
             }),
         ),
         ("set_key_retention", Command::SetKeyRetention(Duration::from_secs(600))),
+        (
+            "erase",
+            Command::Erase(Erasure {
+                messages: vec![id(1), id(2)],
+                saga: Some(ArchiveRow { id: id(3).0, ended_at: at(8), record: vec![1, 2, 3] }),
+                at: at(9),
+            }),
+        ),
         ("extend_leases", Command::ExtendLeases(Duration::from_secs(10))),
         (
             "ack_v2",
@@ -280,7 +289,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("settled", Reply::Settled(vec![true, false])),
         ("swept", Reply::Swept(report)),
         ("audited", Reply::Audited),
-        ("given", Reply::HoldsEnded(vec![Some(Status::Pending), None, Some(Status::Cancelled)])),
+        ("given", Reply::Statuses(vec![Some(Status::Pending), None, Some(Status::Cancelled)])),
         ("archived", Reply::Archived),
         (
             "acked",

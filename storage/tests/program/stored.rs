@@ -260,7 +260,7 @@ async fn held_messages_and_ended_transactions_are_written_as_released_and_read()
         HoldDecision { message: id(9), drop_reason },
     ];
     let replies = apply(&mut machine, 301, vec![Command::EndHold(hold_ends)]).await;
-    assert_eq!(replies, [Reply::HoldsEnded(vec![Some(Status::Pending), Some(Status::Cancelled)])]);
+    assert_eq!(replies, [Reply::Statuses(vec![Some(Status::Pending), Some(Status::Cancelled)])]);
     assert_eq!(rows(folder.path(), &["held"]).await, "\n");
 }
 

@@ -9,7 +9,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, JobCommand, Refusal, Reply};
+use hub_core::control::{Command, JobCommand, Refusal, Reply};
 use hub_core::job::{Action, Job, JobSpec};
 
 use super::parse::{Requester, job_spec};
@@ -55,10 +55,11 @@ pub(super) async fn begin_with_letters(
     begin(&hub, change, params, body, JobKind::DeadLetters).await
 }
 
-/// Cancel or resend many messages
+/// Cancel, resend or erase many messages
 ///
 /// `cancel` takes messages that wait, and those whose running attempt fails. `resend` sends messages that have ended again as new
-/// ones; `resent_from` in their metadata is the old id. A dry run shows what a resend leaves alone. Otherwise as for dead letters.
+/// ones; `resent_from` in their metadata is the old id. `erase` removes the content of messages that have ended, and of each ended
+/// saga with a step that matches. A dry run shows what the job leaves alone. Otherwise as for dead letters.
 #[utoipa::path(
     post,
     path = "/api/v1/messages/jobs",
@@ -99,11 +100,18 @@ async fn begin(
     let body = read_body(hub, &change.headers, body, MAX_BODY, false).await?;
     let requested_at = hub.clock.now();
     let requester = Requester { by: change.actor(), reason: change.comment(), requested_at };
-    let (spec, is_dry) = job_spec(&body.bytes, kind, requester)?;
+    let (mut spec, is_dry) = job_spec(&body.bytes, kind, requester)?;
+
+    if let Some(target) = spec.selector.target.as_ref().filter(|_| spec.action == Action::Erase) {
+        let state = hub.read_control(true, hub.deadline()).await?;
+        spec.selector.with_copies =
+            state.topic(target).is_some() || state.deleted_topics.contains_key(target);
+    }
+
     if is_dry {
         return preview(hub, &change.caller, &spec).await;
     }
-    hub.require_formats(Formats::V0_2, "/action", hub.deadline()).await?;
+    hub.require_formats(spec.action.formats(), "/action", hub.deadline()).await?;
     change.reason.clone_from(&spec.reason);
     let action = audit_action(spec.action);
     let target = audit_target(&spec);
@@ -122,6 +130,7 @@ const fn audit_action(action: Action) -> &'static str {
         Action::Discard => "dead_letters.discard",
         Action::Cancel => "messages.cancel",
         Action::Resend => "messages.resend",
+        Action::Erase => "messages.erase",
     }
 }
 

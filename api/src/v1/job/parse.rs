@@ -59,12 +59,12 @@ pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Resu
 
 fn action(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<Action> {
     let text = reader.required_text("action")?;
-    let all = [Action::Replay, Action::Discard, Action::Cancel, Action::Resend];
+    let all = [Action::Replay, Action::Discard, Action::Cancel, Action::Resend, Action::Erase];
     let found = all.into_iter().find(|action| kind.allows(*action) && action.as_str() == text);
     if found.is_none() {
         let detail = match kind {
             JobKind::DeadLetters => "must be \"replay\" or \"discard\"",
-            JobKind::Messages => "must be \"cancel\" or \"resend\"",
+            JobKind::Messages => "must be \"cancel\", \"resend\" or \"erase\"",
         };
         reader.invalid("action", detail);
     }
@@ -97,6 +97,8 @@ fn selection(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Selector {
         after,
         before,
         ids: ids(reader),
+        correlation_id: reader.text("correlation_id").map(Arc::from),
+        with_copies: false,
     }
 }
 

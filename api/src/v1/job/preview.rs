@@ -28,7 +28,9 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
     let deadline = hub.long_deadline();
     let enough = hub.clock.instant() + COUNT_TIMEOUT;
     let mut matched = HashSet::new();
-    let mut excluded = BTreeMap::<Exclusion, u64>::new();
+    let mut excluded = BTreeMap::<Exclusion, JobExclusion>::new();
+    let mut saga_count = 0;
+    let sagas = hub.view.current().sagas.clone();
 
     let mut newest = Vec::<Record>::new();
     let mut cursor = Some(JobCursor::default());
@@ -36,11 +38,20 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
         if matched.len() > MAX_COUNTED || hub.clock.instant() >= enough {
             break;
         }
-        let found = scan(&*hub.store, spec, at, PAGE_SIZE, deadline);
+        let found = scan(&*hub.store, &sagas, spec, at, PAGE_SIZE, deadline);
         let found = hub.store_call(deadline, found).await.map_err(read_problem)?;
-        for exclusion in found.excluded {
-            *excluded.entry(exclusion).or_default() += 1;
+        for (id, exclusion) in found.excluded {
+            let group = excluded.entry(exclusion).or_insert_with(|| JobExclusion {
+                reason: exclusion.as_str(),
+                explanation: exclusion.describe(),
+                count: 0,
+                ids: Vec::new(),
+            });
+            group.count += 1;
+            group.ids.extend((group.ids.len() < MAX_SAMPLES).then_some(id));
         }
+        saga_count += found.sagas.len() as u64;
+
         // A message that changes its state meanwhile is read twice.
         newest.extend(found.records.into_iter().filter(|record| matched.insert(record.message.id)));
         newest.sort_unstable_by_key(|record| std::cmp::Reverse(record.message.id));
@@ -53,14 +64,8 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
         matched: matched.len().min(MAX_COUNTED) as u64,
         more,
         newest,
-        excluded: excluded
-            .into_iter()
-            .map(|(exclusion, count)| JobExclusion {
-                reason: exclusion.as_str(),
-                explanation: exclusion.describe(),
-                count,
-            })
-            .collect(),
+        sagas: (spec.action == Action::Erase).then_some(saga_count),
+        excluded: excluded.into_values().collect(),
         cutoff: spec.selector.before.map_or(now, |before| before.min(now)),
         history_since: exceeded_history(hub, spec),
     })

@@ -19,7 +19,7 @@ use crate::v1::message::MessageView;
     "reason": "the database is back"
 }))]
 pub struct JobInput {
-    /// For dead letters `replay` or `discard`, for messages `cancel` or `resend`.
+    /// For dead letters `replay` or `discard`, for messages `cancel`, `resend` or `erase`.
     pub action: String,
     /// Which messages. `{}` takes all dead letters.
     pub filter: JobFilter,
@@ -39,7 +39,7 @@ pub struct JobInput {
 /// Which messages: those that meet all conditions.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct JobFilter {
-    /// For this target.
+    /// For this target. To erase, a topic stands for its publications and their copies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// From this sender.
@@ -86,6 +86,10 @@ pub struct JobFilter {
     #[serde(skip_serializing_if = "<[MessageId]>::is_empty")]
     #[schema(value_type = Option<Vec<String>>, max_items = 1_000)]
     pub ids: Arc<[MessageId]>,
+    /// Only to erase: with this `metadata.correlation_id`. An erasure takes no `status`, `error_contains`, `http_status` or `ids`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub correlation_id: Option<Arc<str>>,
 }
 
 impl From<&JobSpec> for JobFilter {
@@ -106,6 +110,7 @@ impl From<&JobSpec> for JobFilter {
             created_after: after.filter(|_| !is_dead),
             created_before: before.filter(|_| !is_dead),
             ids: selector.ids,
+            correlation_id: selector.correlation_id,
         }
     }
 }
@@ -115,6 +120,9 @@ impl From<&JobSpec> for JobFilter {
 pub struct JobPreview<'a> {
     /// How many messages match, counted up to 10,000.
     pub matched: u64,
+    /// How many sagas an erasure takes besides, each with all its messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sagas: Option<u64>,
     /// Whether there may be more than were counted.
     pub more: bool,
     /// The newest of them, at most ten.
@@ -133,7 +141,7 @@ pub struct JobPreview<'a> {
 /// Messages that a job leaves alone for one reason.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobExclusion {
-    /// `unreleased`, `expired`, `saga`, `ordered`, `resent` or `topic_copy`.
+    /// `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter` or `open_saga`.
     #[schema(value_type = String, example = "unreleased")]
     pub reason: &'static str,
     /// The reason as readable text.
@@ -141,6 +149,9 @@ pub struct JobExclusion {
     pub explanation: &'static str,
     /// How many there are.
     pub count: u64,
+    /// The first ten that were found.
+    #[schema(value_type = Vec<String>, required = false)]
+    pub ids: Vec<MessageId>,
 }
 
 /// A job.
@@ -167,7 +178,7 @@ pub struct JobView {
     pub matched: Option<u64>,
     /// Messages that it has dealt with.
     pub done: u64,
-    /// Messages that had changed or expired when their turn came.
+    /// Messages that had changed or expired when their turn came. For an erasure, also those that have not ended.
     pub skipped: u64,
     /// Messages that the store refused for good.
     pub failed: u64,

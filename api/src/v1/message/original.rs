@@ -6,6 +6,7 @@ use hub_core::id::MessageId;
 use hub_core::message::{Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
 use hub_core::topic::is_publication;
+use hub_types::resend::ResendError;
 
 use super::read::{audited_unless_sender, no_message};
 use crate::extract::Params;
@@ -54,9 +55,15 @@ impl OriginalMessage {
     ) -> Result<(), Problem> {
         let hub = admission.hub;
         let (Self::Resent(id) | Self::Replaced(id)) = self;
-        let Some(record) = found else {
+        let is_erased = found.as_ref().is_some_and(|record| record.message.erased_at().is_some());
+        let Some(record) = found.filter(|_| !is_erased) else {
             // The key of an earlier request can outlive the original.
-            return reject_unless_repeat(admission, message, no_message().message_id(id)).await;
+            let problem = if is_erased {
+                Problem::new(code::MESSAGE_CONFLICT, ResendError::Erased.to_string())
+            } else {
+                no_message()
+            };
+            return reject_unless_repeat(admission, message, problem.message_id(id)).await;
         };
         let original = &record.message;
 

@@ -162,7 +162,11 @@ pub(crate) async fn show(
     mut record: Record,
     consistency: Consistency,
 ) -> Result<Response, Problem> {
-    cache_if_final(hub, &record).await;
+    // A node that lags may still have a content that is erased.
+    if consistency == Consistency::Linearizable {
+        cache_if_final(hub, &record).await;
+    }
+
     let planned = record.retry_at.or(record.deliver_at);
     let held_back_by = held_back_by(hub, &mut record).await;
     let state = hub.view.current();

@@ -37,7 +37,7 @@ impl FoundSaga {
         id: &str,
         consistency: Consistency,
     ) -> Result<Self, Problem> {
-        let id: SagaId = id.parse().map_err(|_| bad_path("a saga's id is a UUID"))?;
+        let id = saga_id(id)?;
         let deadline = hub.deadline();
         let state = hub.read_control(consistency == Consistency::Linearizable, deadline).await?;
         let saga = match state.sagas.get(id) {
@@ -113,6 +113,10 @@ impl FoundSaga {
         set_revision_headers(hub, response.headers_mut(), self.revision, self.consistency);
         Ok(response)
     }
+}
+
+pub(crate) fn saga_id(text: &str) -> Result<SagaId, Problem> {
+    text.parse().map_err(|_| bad_path("a saga's id is a UUID"))
 }
 
 pub(super) fn owns(caller: &Caller, saga: &Saga) -> bool {

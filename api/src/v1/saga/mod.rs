@@ -12,6 +12,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(super) use self::lookup::saga_id;
 pub(super) use self::view::explain_stuck;
 use crate::hub::Hub;
 

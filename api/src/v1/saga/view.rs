@@ -53,6 +53,10 @@ pub(super) struct SagaView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     ended_at: Option<Timestamp>,
+    /// When its contents and replies were erased.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    erased_at: Option<Timestamp>,
     /// Its steps, in order.
     steps: Vec<SagaStepView<'a>>,
 }
@@ -189,6 +193,7 @@ impl<'a> SagaView<'a> {
         state: &State,
         now: Timestamp,
     ) -> Result<Self, Problem> {
+        let shows_contents = shows_contents && saga.erased_at.is_none();
         let current = saga.step().filter(|_| saga.ended_at().is_none());
         let steps = saga.definition.steps.iter().enumerate();
         Ok(Self {
@@ -206,6 +211,7 @@ impl<'a> SagaView<'a> {
             created_at: saga.created_at,
             expires_at: current.and_then(|_| saga.expires_at()),
             ended_at: saga.ended_at(),
+            erased_at: saga.erased_at,
             steps: steps
                 .map(|(index, step)| step_view(saga, index, step, shows_contents))
                 .collect::<Result<_, _>>()?,

@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod data_loss;
+mod erasure;
 mod history;
 mod leases;
 mod ledger;

@@ -421,7 +421,7 @@ class InstanceView(TypedDict):
     weight: int
 
 
-JobAction: TypeAlias = Literal['replay', 'discard', 'cancel', 'resend']
+JobAction: TypeAlias = Literal['replay', 'discard', 'cancel', 'resend', 'erase']
 
 
 class JobExclusion(TypedDict):
@@ -431,6 +431,7 @@ class JobExclusion(TypedDict):
 
     count: int
     explanation: str
+    ids: NotRequired[list[str]]
     reason: str
 
 
@@ -965,6 +966,15 @@ Severity: TypeAlias = Literal['notice', 'warning', 'critical']
 
 
 SkipReason: TypeAlias = Literal['overlap', 'missed', 'denied']
+
+
+class SkippedMessageView(TypedDict):
+    """
+    A message that is open, or a dead letter.
+    """
+
+    id: str
+    status: MessageStatus | str
 
 
 class SplitView(TypedDict):
@@ -1553,6 +1563,16 @@ class EnlistInput(TypedDict):
     participants: list[ParticipantOrNameInput]
 
 
+class ErasureView(TypedDict):
+    """
+    What an erasure has done.
+    """
+
+    erased: list[str]
+    saga_id: NotRequired[str | None]
+    skipped: list[SkippedMessageView]
+
+
 class Finding(TypedDict):
     """
     Something that is wrong, or that an operator should know.
@@ -1657,6 +1677,7 @@ class JobFilter(TypedDict):
     Which messages: those that meet all conditions.
     """
 
+    correlation_id: NotRequired[str | None]
     created_after: NotRequired[str | None]
     created_before: NotRequired[str | None]
     died_after: NotRequired[str | None]
@@ -1958,6 +1979,7 @@ class SagaView(TypedDict):
     cause: NotRequired[SagaCause | str | None]
     created_at: str
     ended_at: NotRequired[str | None]
+    erased_at: NotRequired[str | None]
     expires_at: NotRequired[str | None]
     id: str
     idempotency_key: NotRequired[str | None]
@@ -2296,6 +2318,7 @@ class MessageView(TypedDict):
     created_at: str
     dead_at: NotRequired[str | None]
     deliver_at: NotRequired[str | None]
+    erased_at: NotRequired[str | None]
     error_message: str | None
     expires_at: NotRequired[str | None]
     held_back_by: NotRequired[HeldBackBy | str | None]
@@ -2396,6 +2419,7 @@ class JobPreview(TypedDict):
     matched: int
     more: bool
     newest: list[MessageView]
+    sagas: NotRequired[int | None]
 
 
 class MessagePage(TypedDict):

@@ -3,9 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Defines a frozen shape, and the conversions between it and the type that the code works with.
+/// Defines a frozen shape, and the conversions between it and the type that the code works with. The fields after `without` are
+/// newer than the shape, and are read as their defaults.
 macro_rules! frozen {
-    (struct $frozen:ident of $own:ident { $($field:ident: $type:ty),* $(,)? }) => {
+    (struct $frozen:ident of $own:ident { $($field:ident: $type:ty),* $(,)? } $(without { $($newer:ident),* })?) => {
         #[derive(Serialize, Deserialize)]
         pub(super) struct $frozen {
             $($field: $type,)*
@@ -19,7 +20,7 @@ macro_rules! frozen {
 
         impl From<$frozen> for $own {
             fn from(frozen: $frozen) -> Self {
-                Self { $($field: frozen.$field.into(),)* }
+                Self { $($field: frozen.$field.into(),)* $($($newer: Default::default(),)*)? }
             }
         }
     };

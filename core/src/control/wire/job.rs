@@ -14,7 +14,15 @@ use crate::job::{
 };
 use crate::time::Timestamp;
 
-frozen!(enum ActionV1 of Action { Replay {}, Discard {}, Cancel {}, Resend {} });
+/// `Erase` holds the conditions that only it has, so that jobs of the other kinds keep their shape.
+#[derive(Serialize, Deserialize)]
+enum ActionV1 {
+    Replay,
+    Discard,
+    Cancel,
+    Resend,
+    Erase { correlation_id: Option<Arc<str>>, with_copies: bool },
+}
 
 #[derive(Serialize, Deserialize)]
 struct SelectorV1 {
@@ -30,14 +38,15 @@ struct SelectorV1 {
     ids: Arc<[MessageId]>,
 }
 
-frozen!(struct JobSpecV1 of JobSpec {
+#[derive(Serialize, Deserialize)]
+struct JobSpecV1 {
     action: ActionV1,
     selector: SelectorV1,
     per_second: u32,
     by: Arc<str>,
     reason: Option<Arc<str>>,
     started_at: Timestamp,
-});
+}
 
 frozen!(struct JobCountsV1 of JobCounts { done: u64, skipped: u64, failed: u64 });
 frozen!(struct ItemV1 of JobItem { id: MessageId, at: Timestamp });
@@ -102,6 +111,41 @@ struct StopV1 {
     at: Timestamp,
 }
 
+impl From<JobSpec> for JobSpecV1 {
+    fn from(spec: JobSpec) -> Self {
+        let JobSpec { action, selector, per_second, by, reason, started_at } = spec;
+        let action = match action {
+            Action::Replay => ActionV1::Replay,
+            Action::Discard => ActionV1::Discard,
+            Action::Cancel => ActionV1::Cancel,
+            Action::Resend => ActionV1::Resend,
+            Action::Erase => ActionV1::Erase {
+                correlation_id: selector.correlation_id.clone(),
+                with_copies: selector.with_copies,
+            },
+        };
+        Self { action, selector: selector.into(), per_second, by, reason, started_at }
+    }
+}
+
+impl From<JobSpecV1> for JobSpec {
+    fn from(spec: JobSpecV1) -> Self {
+        let JobSpecV1 { action, selector, per_second, by, reason, started_at } = spec;
+        let mut selector = Selector::from(selector);
+        let action = match action {
+            ActionV1::Replay => Action::Replay,
+            ActionV1::Discard => Action::Discard,
+            ActionV1::Cancel => Action::Cancel,
+            ActionV1::Resend => Action::Resend,
+            ActionV1::Erase { correlation_id, with_copies } => {
+                selector = Selector { correlation_id, with_copies, ..selector };
+                Action::Erase
+            }
+        };
+        Self { action, selector, per_second, by, reason, started_at }
+    }
+}
+
 impl From<Selector> for SelectorV1 {
     fn from(selector: Selector) -> Self {
         let Selector {
@@ -115,6 +159,9 @@ impl From<Selector> for SelectorV1 {
             after,
             before,
             ids,
+            // These are part of the action.
+            correlation_id: _,
+            with_copies: _,
         } = selector;
         let status = status.map(|status| status.as_str().into());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }
@@ -137,7 +184,19 @@ impl From<SelectorV1> for Selector {
         } = selector;
         // Only valid names are written, so this finds each state.
         let status = status.and_then(|status| status.parse().ok());
-        Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }
+        Self {
+            target,
+            sender,
+            message_type,
+            status,
+            reason,
+            error_contains,
+            http_status,
+            after,
+            before,
+            ids,
+            ..Self::default()
+        }
     }
 }
 

@@ -62,7 +62,14 @@ frozen!(struct SagaV1 of Saga {
     current: MoveV1,
     created_at: Timestamp,
     updated_at: Timestamp,
-});
+} without { erased_at });
+
+/// Only an erased saga is written in this version.
+#[derive(Serialize, Deserialize)]
+struct ErasedSagaV2 {
+    saga: SagaV1,
+    erased_at: Timestamp,
+}
 
 frozen!(enum SagaRefusedV1 of Refused {
     Missing {},
@@ -82,6 +89,7 @@ frozen!(enum SagaCommandV1 of SagaCommand {
     Resolve { id: SagaId, message: MessageId, resolution: ResolutionV1 },
     Forget { ids: Vec<SagaId> },
     MarkRestored {},
+    Erase { id: SagaId, at: Timestamp },
 });
 
 pub(super) fn size_hint(command: &SagaCommand) -> usize {
@@ -94,12 +102,22 @@ pub(super) fn size_hint(command: &SagaCommand) -> usize {
 }
 
 pub(super) fn snapshot_part(saga: &Saga) -> Envelope {
-    Envelope::required(KIND_SNAPSHOT_SAGA, 1, &SagaV1::from(saga.clone()))
+    let first = SagaV1::from(saga.clone());
+    match saga.erased_at {
+        None => Envelope::required(KIND_SNAPSHOT_SAGA, 1, &first),
+        Some(erased_at) => {
+            Envelope::required(KIND_SNAPSHOT_SAGA, 2, &ErasedSagaV2 { saga: first, erased_at })
+        }
+    }
 }
 
 pub(super) fn decode_part(envelope: &Envelope) -> Result<Saga, CodecError> {
     match (envelope.kind, envelope.version) {
         (KIND_SNAPSHOT_SAGA, 1) => Ok(decode_body::<SagaV1>(&envelope.body)?.into()),
+        (KIND_SNAPSHOT_SAGA, 2) => {
+            let ErasedSagaV2 { saga, erased_at } = decode_body(&envelope.body)?;
+            Ok(Saga { erased_at: Some(erased_at), ..saga.into() })
+        }
         (kind, version) => Err(CodecError::Unknown { kind, version }),
     }
 }

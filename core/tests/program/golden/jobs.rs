@@ -32,6 +32,7 @@ fn spec() -> JobSpec {
             after: Some(at(1)),
             before: Some(at(2)),
             ids: vec![id(1), id(2)].into(),
+            ..Selector::default()
         },
         per_second: 300,
         by: "ops".into(),
@@ -83,11 +84,18 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     };
     let plain = |action| JobSpec { action, selector: Selector::default(), reason: None, ..spec() };
     let begin = |order| JobCommand::Begin(Box::new(order));
+    let erasure = Selector {
+        target: Some(name()),
+        correlation_id: Some("c".into()),
+        with_copies: true,
+        ..Selector::default()
+    };
     let commands = vec![
         ("job_begin", begin(spec())),
         ("job_begin_replay", begin(plain(Action::Replay))),
         ("job_begin_discard", begin(plain(Action::Discard))),
         ("job_begin_cancel", begin(plain(Action::Cancel))),
+        ("job_begin_erase", begin(JobSpec { selector: erasure, ..plain(Action::Erase) })),
         ("job_turn", JobCommand::Progress(Box::new(progress()))),
         ("job_turn_later", JobCommand::Progress(Box::new(later))),
         ("job_turn_deferred", deferring()),

@@ -499,7 +499,7 @@ fn commands_of_every_release_are_read() {
         .chain(labels::commands())
         .chain(strict::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
-    let all = all.chain(access::commands());
+    let all = all.chain(access::commands()).chain([sagas::erasure()]);
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hub_core::control::{ArchiveRow, Command, Reply, SagaCommand, saga_from_bytes};
 use hub_core::id::SagaId;
 use hub_core::message::{Fingerprint, Template};
-use hub_core::saga::{Definition, Outcome, Refused, Report, Resolution, Saga, Status, Step};
+use hub_core::saga::{Definition, Outcome, Progress, Refused, Report, Resolution, Saga, Status, Step};
 use uuid::Uuid;
 
 use super::{at, check_snapshot, golden, name};
@@ -62,6 +62,11 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     commands.map(|(name, command)| (name, Command::Saga(command))).into()
 }
 
+/// Since version 0.4.
+pub(super) fn erasure() -> (&'static str, Command) {
+    ("saga_erase", Command::Saga(SagaCommand::Erase { id: saga().id, at: at(9) }))
+}
+
 pub(super) fn replies() -> Vec<(&'static str, Reply)> {
     vec![
         ("reply_saga", Reply::Saga(Arc::new(saga()))),
@@ -96,4 +101,13 @@ fn snapshots_with_restored_sagas_are_read() {
     let machine = check_snapshot("snapshot_restored_sagas", [upgrade].into_iter().chain(commands));
 
     assert_eq!(machine.state().restored_sagas[&saga().id], at(7));
+}
+
+#[test]
+fn an_erased_saga_is_read_from_the_archive() {
+    let mut erased = Saga { progress: Progress::Completed, ..saga() };
+    erased.erase(at(9));
+
+    let bytes = golden("archived_saga_erased", || ArchiveRow::for_saga(&erased).remove(0).record);
+    assert_eq!(saga_from_bytes(bytes.to_vec()).unwrap(), erased);
 }

@@ -48,6 +48,8 @@ pub(in crate::sqlite) struct MachineState {
     /// `None` until the database has the tables of version 0.4.
     pub(in crate::sqlite) retention: Option<Retention>,
     pub(in crate::sqlite) key_locks: KeyLocks,
+    /// The first erasure since the file was last compacted.
+    pub(in crate::sqlite) erased_since: Option<Timestamp>,
 }
 
 /// How an open message ends.

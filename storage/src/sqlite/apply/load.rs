@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use hub_core::id::MessageId;
-use hub_core::port::Entry;
+use hub_core::port::{Entry, Erasure};
 use uuid::Uuid;
 
 use super::applier::Applier;
@@ -68,7 +68,7 @@ impl ReadSet {
                 Command::Settle(all) => settled.extend(all.iter().map(|one| one.claim.message)),
                 Command::MakeDue(ids) | Command::Expedite(ids) => settled.extend(ids),
                 Command::ClaimOne(claim) => settled.push(claim.message),
-                Command::DropDeadLetters(ids) => {
+                Command::DropDeadLetters(ids) | Command::Erase(Erasure { messages: ids, .. }) => {
                     reads.messages.extend(ids.iter().copied().filter(|id| seen.insert(*id)));
                 }
                 Command::Ack(acks) => {

@@ -4,6 +4,7 @@
 mod ack;
 mod applier;
 mod claim;
+mod erase;
 mod held;
 mod index;
 mod insert;
@@ -149,7 +150,7 @@ pub(super) async fn entries(
                     applier.prune_audit(old).await?;
                     Reply::Audited
                 }
-                Command::EndHold(hold_ends) => Reply::HoldsEnded(applier.end_holds(hold_ends).await?),
+                Command::EndHold(hold_ends) => Reply::Statuses(applier.end_holds(hold_ends).await?),
                 Command::Archive(ended) => {
                     applier.set.archived.extend(ended);
                     Reply::Archived
@@ -169,6 +170,7 @@ pub(super) async fn entries(
                     applier.set_key_retention(keys).await?;
                     Reply::Swept(SweepReport::default())
                 }
+                Command::Erase(erasure) => Reply::Statuses(applier.erase(erasure).await?),
                 Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });
         }

@@ -14,7 +14,7 @@ use crate::sqlite::bulk::BulkStatement;
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::{deliveries, release_places, tombstones};
+use crate::sqlite::table::{deliveries, erasures, release_places, tombstones};
 
 static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
     format!(
@@ -135,6 +135,7 @@ impl Applier<'_> {
         if self.is_v0_4() {
             let ids: Vec<_> = old.iter().map(|(_, id)| *id).collect();
             release_places::delete(session.sql(), &ids).await?;
+            erasures::delete(session.sql(), &ids).await?;
         }
 
         for (_, id) in old {

@@ -165,6 +165,11 @@ impl WorkingSet {
         self.written.insert(id);
     }
 
+    /// Records that a statement has changed the rows of a message.
+    pub(super) fn mark_written(&mut self, id: MessageId) {
+        self.written.insert(id);
+    }
+
     /// Marks a message for a later write.
     pub(super) fn mark_dirty(&mut self, id: MessageId, now: Timestamp) {
         if let Some(cached) = self.messages.get_mut(&id).filter(|cached| !cached.is_dirty) {

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use hub_core::audit::Record;
 use hub_core::codec::{self, CodecError, Decoded, Envelope, Kind};
+use hub_core::control::ArchiveRow;
 use hub_core::delivery::{Ack, Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
-use hub_core::port::{BacklogLimits, FreeSlots, Take};
+use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 
@@ -37,6 +38,7 @@ const KIND_ACK: Kind = 116;
 const KIND_TRIM_HISTORY: Kind = 117;
 const KIND_SET_KEY_RETENTION: Kind = 118;
 const KIND_EXTEND_LEASES: Kind = 119;
+const KIND_ERASE: Kind = 120;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +91,8 @@ pub enum Command {
     TrimHistory(TrimHistory),
     /// Set how long idempotency keys are remembered. Answers `Swept`. Needs the formats of version 0.4.
     SetKeyRetention(Duration),
+    /// Erase the content of messages and of a saga. Answers `Statuses`. Needs the formats of version 0.4.
+    Erase(Erasure),
 }
 
 impl Command {
@@ -116,7 +120,7 @@ pub struct HoldDecision {
     pub drop_reason: Option<Arc<str>>,
 }
 
-/// A row of the archive, as in [`ArchiveRow`](hub_core::control::ArchiveRow).
+/// A row of the archive, as in [`ArchiveRow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveEntry {
     /// The id of the row.
@@ -302,6 +306,7 @@ impl codec::Command for Command {
             Self::SetKeyRetention(keys) => {
                 Envelope::required(KIND_SET_KEY_RETENTION, 1, &wire::millis(*keys))
             }
+            Self::Erase(erasure) => Envelope::required(KIND_ERASE, 1, &wire::ErasureV1::of(erasure)),
             Self::MakeDue(ids) => Envelope::required(KIND_EXPEDITE, 1, &wire::IdsV1::of(ids)),
             Self::Expedite(ids) => Envelope::required(KIND_EXPEDITE, 2, &wire::IdsV1::of(ids)),
             Self::DropDeadLetters(ids) => {
@@ -344,6 +349,7 @@ impl codec::Command for Command {
             (KIND_SET_KEY_RETENTION, 1) => {
                 Self::SetKeyRetention(Duration::from_millis(codec::decode_body(body)?))
             }
+            (KIND_ERASE, 1) => Self::Erase(wire::decode_erasure(body)?),
             _ => return envelope.unknown(),
         }))
     }
@@ -360,6 +366,9 @@ impl codec::Command for Command {
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),
             Self::Archive(ended) => ended.iter().map(ArchiveEntry::size).sum(),
             Self::MakeDue(ids) | Self::Expedite(ids) | Self::DropDeadLetters(ids) => 64 + 16 * ids.len(),
+            Self::Erase(erasure) => {
+                64 + 16 * erasure.messages.len() + erasure.saga.as_ref().map_or(0, |row| row.record.len())
+            }
             Self::TrimHistory(trim) => 64 + 16 * (trim.messages.len() + trim.tombstones.len()),
             Self::Cancel(_)
             | Self::SetKeyRetention(_)
@@ -375,6 +384,12 @@ impl codec::Command for Command {
     /// The slots of settled deliveries are free already.
     fn can_wait(&self) -> bool {
         matches!(self, Self::Settle(all) if !all.iter().any(|one| one.urgent))
+    }
+}
+
+impl From<ArchiveRow> for ArchiveEntry {
+    fn from(row: ArchiveRow) -> Self {
+        Self { id: TransactionId(row.id), ended_at: row.ended_at, record: row.record.into() }
     }
 }
 

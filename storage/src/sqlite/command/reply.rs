@@ -57,8 +57,8 @@ pub enum Reply {
     Swept(SweepReport),
     /// Reply to `Audit`.
     Audited,
-    /// Reply to `EndHold`: the current status of each message; `None` if there is no such message.
-    HoldsEnded(Vec<Option<Status>>),
+    /// Reply to `EndHold` and `Erase`: the current status of each message; `None` if there is no such message.
+    Statuses(Vec<Option<Status>>),
     /// Reply to `Archive`.
     Archived,
     /// Reply to `Ack`: one outcome for each message, in order.
@@ -278,7 +278,7 @@ impl ReplyV1 {
                 next: report.next.map(Timestamp::as_millis),
             }),
             Reply::Audited => Self::Audited,
-            Reply::HoldsEnded(all) => {
+            Reply::Statuses(all) => {
                 Self::HoldsEnded(all.iter().map(|status| status.map(StatusV1::of)).collect())
             }
             Reply::Archived => Self::Archived,
@@ -317,7 +317,7 @@ impl ReplyV1 {
             }),
             Self::Audited => Reply::Audited,
             Self::HoldsEnded(all) => {
-                Reply::HoldsEnded(all.into_iter().map(|status| status.map(StatusV1::into_status)).collect())
+                Reply::Statuses(all.into_iter().map(|status| status.map(StatusV1::into_status)).collect())
             }
             Self::Archived => Reply::Archived,
             Self::Acked(all) => Reply::Acked(all.into_iter().map(AckedV1::into_outcome).collect()),

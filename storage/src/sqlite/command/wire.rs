@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use hub_core::audit::Record;
 use hub_core::codec::{CodecError, decode_body};
+use hub_core::control::ArchiveRow;
 use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority};
-use hub_core::port::{BacklogLimits, FreeSlots, Take};
+use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use serde::{Deserialize, Serialize};
@@ -877,6 +878,34 @@ impl IdsV1 {
 
 pub(super) fn decode_ids(bytes: &[u8]) -> Result<Vec<MessageId>, CodecError> {
     decode_body(bytes).map(IdsV1::into_ids)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ErasureV1 {
+    messages: IdsV1,
+    saga: Option<ArchiveEntryV1>,
+    at: i64,
+}
+
+impl ErasureV1 {
+    pub(super) fn of(erasure: &Erasure) -> Self {
+        let saga = erasure.saga.as_ref().map(|row| ArchiveEntryV1 {
+            id: row.id.into_bytes(),
+            ended_at: row.ended_at.as_millis(),
+            record: row.record.clone(),
+        });
+        Self { messages: IdsV1::of(&erasure.messages), saga, at: erasure.at.as_millis() }
+    }
+}
+
+pub(super) fn decode_erasure(bytes: &[u8]) -> Result<Erasure, CodecError> {
+    let ErasureV1 { messages, saga, at } = decode_body(bytes)?;
+    let saga = saga.map(|wire| ArchiveRow {
+        id: Uuid::from_bytes(wire.id),
+        ended_at: Timestamp::from_millis(wire.ended_at),
+        record: wire.record,
+    });
+    Ok(Erasure { messages: messages.into_ids(), saga, at: Timestamp::from_millis(at) })
 }
 
 #[derive(Serialize, Deserialize)]

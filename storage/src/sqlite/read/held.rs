@@ -2,15 +2,18 @@
 
 use std::sync::LazyLock;
 
+use hub_core::control::ArchiveRow;
 use hub_core::id::MessageId;
 use hub_core::port::HeldMessage;
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
+use uuid::Uuid;
 
 use super::Reader;
+use crate::copy::ArchivedRow;
 use crate::sqlite::column;
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::held;
+use crate::sqlite::table::{archive, held};
 
 /// An id begins with its creation time, so a range of ids selects by age.
 static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
@@ -22,6 +25,10 @@ static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
 });
 
 const SELECT_ARCHIVED: &str = "SELECT a.record FROM archive a WHERE a.id = ?";
+
+static LIST_ARCHIVE: LazyLock<String> = LazyLock::new(|| {
+    format!("SELECT {} FROM archive a WHERE a.id >= ?1 ORDER BY a.id LIMIT +?2", archive::select_all())
+});
 
 /// Counts the oldest rows, up to those of `?2` transactions, and tells whether there may be more. The second row of a transaction
 /// does not count as one: its id has another UUID version than that of any transaction.
@@ -56,6 +63,19 @@ impl Reader {
             .fetch_optional(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("reading the archive"))
+    }
+
+    pub(in crate::sqlite) async fn list_archive(
+        &self,
+        from: Uuid,
+        limit: u32,
+    ) -> Result<Vec<ArchiveRow>, DbError> {
+        let query = sqlx::query(LIST_ARCHIVE.as_str()).bind(from.as_bytes().to_vec()).bind(limit);
+        let rows = query.fetch_all(&self.up_to_date_pool().await?).await;
+
+        let rows = rows.map_err(DbError::sql("reading the archive"))?;
+        let convert = |ArchivedRow { id, ended_at, record }| ArchiveRow { id, ended_at, record };
+        rows.iter().map(|row| archive::read(row).map(convert)).collect()
     }
 
     /// How many rows of the archive belong to the first `limit` transactions that ended before that time, and whether there may

@@ -51,7 +51,7 @@ pub struct Reader {
     free_bytes: FreeBytes,
     /// Individual damaged messages.
     damaged: DamagedMessages,
-    /// Notified when a snapshot has replaced the database.
+    /// Notified when a snapshot or a compaction has replaced the database.
     replaced: Arc<Notify>,
     is_rebuilding: watch::Sender<bool>,
 }
@@ -188,18 +188,14 @@ impl Reader {
         }
     }
 
-    /// Switches reads to another file, and waits for those in progress.
-    pub(super) async fn switch(&self, path: &Path) {
-        let fresh = pool(path, self.connections);
-        let old = {
-            let mut current = self.pool.write();
-            std::mem::replace(&mut *current, fresh)
-        };
+    /// Switches reads to another file. Returns the connections to the old one, which the caller closes.
+    pub(super) fn switch(&self, path: &Path) -> SqlitePool {
+        let old = std::mem::replace(&mut *self.pool.write(), pool(path, self.connections));
         self.replaced.notify_one();
-        old.close().await;
+        old
     }
 
-    /// Waits until a snapshot has replaced the database. For one caller.
+    /// Waits until another file has replaced the database. For one caller.
     pub(super) async fn replaced(&self) {
         self.replaced.notified().await;
     }

@@ -14,8 +14,8 @@ use super::Reader;
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
 use crate::sqlite::record::records;
-use crate::sqlite::table::attempts;
 use crate::sqlite::table::messages::{self, checksum, read_unchecked, readable_id};
+use crate::sqlite::table::{attempts, erasures};
 
 /// Delay between two steps of the damage check, so that other reads can proceed. Large messages prolong it (20 MB/s).
 pub(super) const STEP_DELAY: Duration = Duration::from_millis(20);
@@ -123,7 +123,14 @@ fn find_original_id(mut message: Message, stored: i64) -> Option<MessageId> {
 async fn overwrite(connection: &mut SqliteConnection, replica: &Record) -> Result<(), DbError> {
     let during = "rewriting a message";
     let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(DbError::sql(during))?;
-    messages::overwrite(&mut transaction, replica).await.map_err(DbError::sql(during))?;
+
+    // The other node may not have applied the erasure yet.
+    let mut replica = replica.clone();
+    if let Some(at) = erasures::find(&mut transaction, replica.message.id).await? {
+        replica.erase(at);
+    }
+
+    messages::overwrite(&mut transaction, &replica).await.map_err(DbError::sql(during))?;
     for attempt in &replica.attempts {
         attempts::overwrite(&mut transaction, replica.message.id, attempt)
             .await

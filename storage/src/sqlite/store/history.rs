@@ -81,11 +81,11 @@ impl Store {
 
     async fn propose_retention(&self, command: Command, deadline: Instant) -> Result<u64, StoreError> {
         let inner = &self.inner;
-        let unavailable = |reason: String| StoreError::Unavailable { reason, retryable: true };
-        if !inner.supports(Formats::V0_4) {
-            return Err(unavailable(Formats::V0_4.upgrade_required_message()));
-        }
-        let term = inner.leader_term().ok_or_else(|| unavailable("this node does not lead".to_owned()))?;
+        inner.require(Formats::V0_4)?;
+        let term = inner.leader_term().ok_or_else(|| StoreError::Unavailable {
+            reason: "this node does not lead".to_owned(),
+            retryable: true,
+        })?;
 
         let proposal = Submitted { request: inner.ports.ids.request_id(), command };
         match inner.propose_in_term(term, proposal, deadline).await? {

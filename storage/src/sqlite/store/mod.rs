@@ -17,17 +17,18 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use hub_core::control::Formats;
+use hub_core::control::{ArchiveRow, Formats};
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError, ReadError, Replicator,
-    RetentionCutoff, RetryScope, Scheduled, StoreError, Submitted, SweepReport,
+    DeadLetterOutcome, Erasure, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError, ReadError,
+    Replicator, RetentionCutoff, RetryScope, Scheduled, StoreError, Submitted, SweepReport,
 };
 use hub_core::reloadable::Reloadable;
+use uuid::Uuid;
 
 use super::command::{Command, Insert, Item, Reply, Sweep};
 use super::feed::Feed;
@@ -116,6 +117,13 @@ impl Inner {
     /// Whether every node can read commands of these formats.
     fn supports(&self, formats: Formats) -> bool {
         (self.ports.formats)() >= formats
+    }
+
+    fn require(&self, formats: Formats) -> Result<(), StoreError> {
+        if self.supports(formats) {
+            return Ok(());
+        }
+        Err(StoreError::Unavailable { reason: formats.upgrade_required_message(), retryable: true })
     }
 
     fn headroom(&self) -> Result<DiskHeadroom, StoreError> {
@@ -231,6 +239,26 @@ impl MessageStore for Store {
             Reply::DeadLetter(outcome) => Ok(outcome),
             other => Err(unexpected_reply(&other)),
         }
+    }
+
+    async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        self.inner.require(Formats::V0_4)?;
+
+        match self.inner.propose(Command::Erase(erasure), deadline).await? {
+            Reply::Statuses(all) => Ok(all),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn list_archive(
+        &self,
+        from: Uuid,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<Vec<ArchiveRow>, StoreError> {
+        let ports = &self.inner.ports;
+        ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
+        Ok(ports.reader.list_archive(from, limit).await?)
     }
 
     async fn expedite_retries(

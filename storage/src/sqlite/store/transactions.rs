@@ -32,14 +32,7 @@ fn archive_commands(groups: Vec<Vec<ArchiveRow>>) -> Vec<Command> {
     let mut part = Vec::new();
     let mut bytes = 0;
     for rows in groups {
-        let rows: Vec<ArchiveEntry> = rows
-            .into_iter()
-            .map(|row| ArchiveEntry {
-                id: TransactionId(row.id),
-                ended_at: row.ended_at,
-                record: row.record.into(),
-            })
-            .collect();
+        let rows: Vec<ArchiveEntry> = rows.into_iter().map(ArchiveEntry::from).collect();
         let size: usize = rows.iter().map(ArchiveEntry::size).sum();
         if !part.is_empty() && bytes + size > MAX_COMMAND_BYTES {
             commands.push(Command::Archive(std::mem::take(&mut part)));
@@ -66,7 +59,7 @@ impl TransactionStore for Store {
         }
         let command = Command::EndHold(messages.into_iter().map(hold_decision).collect());
         match self.inner.propose(command, deadline).await? {
-            Reply::HoldsEnded(all) => Ok(all),
+            Reply::Statuses(all) => Ok(all),
             other => Err(unexpected_reply(&other)),
         }
     }

@@ -43,3 +43,13 @@ pub(in crate::sqlite) async fn insert(
     });
     INSERT.execute(connection, entries, bind).await
 }
+
+/// Inserts a row, or replaces the one that is there.
+pub(in crate::sqlite) async fn replace(
+    connection: &mut SqliteConnection,
+    entry: ArchiveEntry,
+) -> Result<(), DbError> {
+    static REPLACE: LazyLock<BulkStatement> =
+        LazyLock::new(|| BulkStatement::insert("erasing a saga", "REPLACE INTO archive", COLUMNS));
+    REPLACE.execute(connection, &[entry], bind).await
+}

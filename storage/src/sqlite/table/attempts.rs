@@ -9,7 +9,7 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
 use super::{assignments, select_list};
-use crate::sqlite::bulk::{BulkStatement, Query};
+use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
 
@@ -89,6 +89,19 @@ pub(in crate::sqlite) async fn upsert(
     static UPSERT: LazyLock<BulkStatement> =
         LazyLock::new(|| BulkStatement::insert("writing attempts", "REPLACE INTO attempts", COLUMNS));
     UPSERT.execute(connection, attempts, |query, (id, attempt)| bind(query, *id, attempt)).await
+}
+
+/// Removes the responses to the attempts of these messages, unless [`Attempt::is_fan_out`] holds.
+pub(in crate::sqlite) async fn erase(
+    connection: &mut SqliteConnection,
+    ids: &[MessageId],
+) -> Result<(), DbError> {
+    static ERASE: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let head = "UPDATE attempts SET response = NULL \
+             WHERE NOT (outcome = 'delivered' AND node <> 0 AND instance IS NULL) AND id";
+        BulkStatement::in_list("erasing responses", head)
+    });
+    ERASE.execute(connection, ids, bind_id).await
 }
 
 /// Overwrites an attempt with what another node has. It adds no row: that node may have applied more of the log.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hub_core::port::AppliedMark;
 use sqlx::SqliteConnection;
 
-use super::{assignments, backlog, key_locks, retention, select_list};
+use super::{assignments, backlog, key_locks, pending_compaction, retention, select_list};
 use crate::sqlite::apply::MachineState;
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column;
@@ -30,7 +30,10 @@ pub(in crate::sqlite) async fn read_state(
     let retention = retention::read(connection).await?;
     // A file of an earlier version lacks the table until a writer has opened it.
     let key_locks = if retention.is_some() { key_locks::load(connection).await? } else { Vec::new() }.into();
-    Ok((mark, MachineState { backlog: backlog::load(connection).await?, retention, key_locks, ..machine }))
+    let erased_since = if retention.is_some() { pending_compaction::read(connection).await? } else { None };
+
+    let backlog = backlog::load(connection).await?;
+    Ok((mark, MachineState { backlog, retention, key_locks, erased_since, ..machine }))
 }
 
 /// Reads the applied mark, and the state without counters.
@@ -80,6 +83,7 @@ pub(in crate::sqlite) async fn write_mark(
         is_marked_v0_3: _,
         retention: _,
         key_locks: _,
+        erased_since: _,
     } = machine;
     sqlx::query(UPDATE.as_str())
         .bind(index.cast_signed())

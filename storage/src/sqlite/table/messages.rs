@@ -6,8 +6,9 @@
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
 
+use hub_core::erasure::ERASED_CONTENT;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Message, NewMessage, Priority, Record, Status};
+use hub_core::message::{Extras, Message, NewMessage, Priority, Record, Status};
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
@@ -346,6 +347,32 @@ pub(in crate::sqlite) async fn overwrite(
             .await?;
     }
     Ok(())
+}
+
+/// Erases the row of a message. A damaged row loses its texts, too, but keeps its checksum, so that it is still repaired.
+pub(in crate::sqlite) async fn erase(
+    connection: &mut SqliteConnection,
+    id: MessageId,
+    at: Timestamp,
+) -> Result<(), DbError> {
+    static SELECT: LazyLock<String> =
+        LazyLock::new(|| format!("SELECT {} FROM messages m WHERE m.id = ?", select_message()));
+    const UPDATE: &str = "UPDATE messages SET content = ?2, metadata = NULL, correlation_id = NULL, extras = ?3, \
+         checksum = coalesce(?4, checksum) WHERE id = ?1";
+    let during = "erasing a message";
+
+    let row = sqlx::query(SELECT.as_str()).bind(blob(id)).fetch_optional(&mut *connection).await;
+    let mut intact = row.map_err(DbError::sql(during))?.and_then(|row| read_message(&row).ok());
+    if let Some(message) = &mut intact {
+        message.erase(at);
+    }
+
+    let update = sqlx::query(UPDATE)
+        .bind(blob(id))
+        .bind(ERASED_CONTENT)
+        .bind(intact.as_ref().and_then(|message| message.extras.as_deref()).map(Extras::to_json))
+        .bind(intact.as_ref().map(|message| i64::from(checksum(message))));
+    update.execute(connection).await.map(drop).map_err(DbError::sql(during))
 }
 
 /// What the state machine needs of a message: the columns that change, and those from which it makes a delivery row.

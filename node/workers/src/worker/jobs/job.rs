@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::{Command, Formats, JobCommand};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::job::{Job, JobCounts, JobCursor, JobId, JobProgress, scan};
+use hub_core::job::{Job, JobCounts, JobCursor, JobId, JobProgress};
 use hub_core::message::Record;
 use hub_core::port::{Consistency, StoreError, Submitted};
 use uuid::Uuid;
@@ -167,9 +167,14 @@ impl<'a> JobRunner<'a> {
         let mut matched = HashSet::new();
         let mut cursor = Some(JobCursor::default());
         while let Some(at) = cursor.filter(|_| self.job().is_some()) {
-            let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
-            let found = scan(&*self.ports.store, &job.spec, at, MAX_PAGE_SIZE, deadline).await?;
-            matched.extend(found.records.iter().map(|record| record.message.id));
+            let found = self.ports.scan(&job.spec, at, MAX_PAGE_SIZE).await?;
+            matched.extend(found.records.iter().map(|record| record.message.id.0));
+            matched.extend(found.sagas.iter().map(|saga| saga.0));
+
+            // The job reports these as skipped, because its caller must not take them for erased.
+            let kept = found.excluded.iter().filter(|(_, exclusion)| exclusion.keeps_content());
+            matched.extend(kept.map(|(id, _)| id.0));
+
             has_keys |= found.records.iter().any(|record| record.message.ordering_key.is_some());
             has_dead_heads |= found.records.iter().any(Record::is_dead_head);
             cursor = found.next;

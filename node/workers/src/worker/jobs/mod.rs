@@ -21,12 +21,13 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply, State};
-use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator};
+use hub_core::job::{JobCursor, JobSpec, ScanPage, scan};
+use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator, SharedCache, StoreError};
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
 use tokio::sync::watch;
 
-use self::job::JobRunner;
+use self::job::{CALL_TIMEOUT, JobRunner};
 use crate::control_port::LeaderView;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
@@ -40,6 +41,8 @@ pub struct Ports {
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The messages.
     pub store: Arc<dyn MessageStore>,
+    /// Holds copies of messages, which an erasure removes.
+    pub cache: Arc<dyn SharedCache>,
     /// The bounds of each target's backlog.
     pub backlog: Reloadable<BacklogLimits>,
     /// How long a message that is sent again may stay open.
@@ -50,6 +53,14 @@ pub struct Ports {
     pub ids: Arc<dyn IdSource>,
     /// Counts the traffic.
     pub stats: Recorder,
+}
+
+impl Ports {
+    /// Reads the next part of a job's messages.
+    async fn scan(&self, spec: &JobSpec, cursor: JobCursor, limit: u32) -> Result<ScanPage, StoreError> {
+        let sagas = self.state.borrow().sagas.clone();
+        scan(&*self.store, &sagas, spec, cursor, limit, self.clock.instant() + CALL_TIMEOUT).await
+    }
 }
 
 /// Carries out jobs while this node leads.

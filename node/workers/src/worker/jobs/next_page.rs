@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, ScanPage, scan};
+use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, ScanPage};
 use hub_core::message::{Message, Status};
 use hub_core::port::{Consistency, Scheduled, StoreError};
 
@@ -211,6 +211,13 @@ impl<'a> PageReader<'a> {
                 }
                 cursor.after = Some(message.id);
             }
+            for id in found.sagas.iter().map(|saga| MessageId(saga.0)) {
+                if builder.items.len() >= builder.capacity {
+                    return Ok(Some(cursor));
+                }
+                builder.items.push(JobItem { id, at: id.time() });
+                cursor.after = Some(id);
+            }
             let Some(next) = found.next else { return Ok(None) };
             cursor = next;
             if builder.items.len() > items_before {
@@ -231,7 +238,7 @@ impl<'a> PageReader<'a> {
     ) -> Result<ScanPage, StoreError> {
         let Ports { store, clock, .. } = self.ports;
         if cursor.list != JobCursor::KEYED.list {
-            return scan(&**store, spec, cursor, limit, clock.instant() + CALL_TIMEOUT).await;
+            return self.ports.scan(spec, cursor, limit).await;
         }
 
         let order = match &mut self.key_order {
@@ -292,9 +299,8 @@ async fn read_key_order(ports: &Ports, job: &Job) -> Result<KeyOrder, StoreError
     let mut order = KeyOrder::default();
     let mut next = Some(JobCursor::KEYED);
     while let Some(cursor) = next.filter(|cursor| cursor.list == JobCursor::KEYED.list) {
-        let deadline = ports.clock.instant() + CALL_TIMEOUT;
-        let found = scan(&*ports.store, &job.spec, cursor, MAX_PAGE_SIZE, deadline).await?;
-        order.extend(&*ports.store, &found.records, deadline).await?;
+        let found = ports.scan(&job.spec, cursor, MAX_PAGE_SIZE).await?;
+        order.extend(&*ports.store, &found.records, ports.clock.instant() + CALL_TIMEOUT).await?;
         next = found.next;
     }
     Ok(order)

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use hub_core::control::{Formats, JobCommand};
 use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
-use hub_core::job::{Action, JobId, JobSpec, Selector};
+use hub_core::job::{Action, JobId, Selector};
 use hub_core::message::{Message, NewMessage};
 use hub_core::origin::ScheduleOrigin;
 use hub_core::port::{ConsumerQueue, Take};
 use hub_core::topic::copy_id;
+use hub_storage::memory::LocalCache;
 use hub_storage::sqlite;
 
 use super::*;
@@ -69,6 +70,7 @@ async fn run_job(embedded: &EmbeddedStore, action: Action, ids: &[MessageId], ba
         leadership,
         control,
         store: embedded.store.clone(),
+        cache: Arc::new(LocalCache::new(embedded.clock.clone(), Arc::new(|| 1))),
         backlog: backlog.into(),
         max_age: TIMEOUT.into(),
         clock: embedded.clock.clone(),

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, stream};
 use hub_core::access::enforce;
 use hub_core::control::Formats;
-use hub_core::id::MessageId;
+use hub_core::erasure::Eraser;
+use hub_core::id::{MessageId, SagaId};
 use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
@@ -126,8 +127,29 @@ impl PageRunner<'_> {
             Action::Discard => matches!(store.discard(item.id, until).await?, DeadLetterOutcome::Done(_)),
             Action::Cancel => return self.cancel(item.id).await,
             Action::Resend => return self.resend(item.id).await,
+            Action::Erase => self.erase(item.id).await?,
         };
         Ok(if is_done { ItemOutcome::Done } else { ItemOutcome::Skipped })
+    }
+
+    /// Erases the message with this id, or else the saga. Returns whether it has left nothing.
+    async fn erase(&self, id: MessageId) -> Result<bool, StoreError> {
+        let ports = self.ports;
+        let sagas = ports.state.borrow().sagas.clone();
+        let eraser = Eraser {
+            store: &*ports.store,
+            control: &*ports.control,
+            sagas: &sagas,
+            cache: &*ports.cache,
+            now: ports.clock.now(),
+            deadline: self.deadline,
+        };
+
+        let report = match ports.store.get(id, Consistency::Stale, self.deadline).await? {
+            Some(_) => Some(eraser.erase_messages(vec![id]).await?),
+            None => eraser.erase_saga(SagaId(id.0)).await?,
+        };
+        Ok(report.is_some_and(|report| report.skipped.is_empty()))
     }
 
     async fn cancel(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{Command, Formats, JobCommand, Reply};
+use hub_core::control::{ArchiveRow, Command, Formats, JobCommand, Reply};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::job::{Action, Job, JobCounts, JobId, JobSpec, Selector, Status as JobStatus};
 use hub_core::message::{
@@ -15,10 +15,12 @@ use hub_core::message::{
 };
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock as _, Consistency,
-    DeadLetterOutcome, KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
+    DeadLetterOutcome, Erasure, KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError,
+    SweepReport,
 };
 use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
+use hub_storage::memory::LocalCache;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
@@ -169,6 +171,12 @@ impl MessageStore for FakeStore {
         panic!("nothing is discarded")
     }
 
+    async fn erase(&self, _: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        panic!("nothing is erased")
+    }
+    async fn list_archive(&self, _: Uuid, _: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
+        panic!("nothing is erased")
+    }
     async fn expedite_retries(
         &self,
         _: &ServiceName,
@@ -288,6 +296,7 @@ impl Harness {
             leadership,
             control: self.control.clone(),
             store: self.store.clone(),
+            cache: Arc::new(LocalCache::new(self.clock.clone(), Arc::new(|| 1))),
             backlog: BacklogLimits { count: 10, ..BacklogLimits::default() }.into(),
             max_age: Duration::from_secs(60).into(),
             clock: self.clock.clone(),

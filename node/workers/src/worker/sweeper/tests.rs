@@ -6,16 +6,17 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::audit;
-use hub_core::control::{RestoreHold, State};
+use hub_core::control::{ArchiveRow, RestoreHold, State};
 use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
+use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, KeyUse,
-    Leadership, RetentionCutoff, RetryScope, Scheduled,
+    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, Erasure,
+    KeyUse, Leadership, RetentionCutoff, RetryScope, Scheduled,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use super::*;
 use crate::clock::HubClock;
@@ -89,6 +90,12 @@ impl MessageStore for FakeStore {
         never()
     }
     async fn discard(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
+        never()
+    }
+    async fn erase(&self, _: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        never()
+    }
+    async fn list_archive(&self, _: Uuid, _: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
         never()
     }
     async fn expedite_retries(

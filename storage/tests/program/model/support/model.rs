@@ -185,7 +185,7 @@ impl Model {
             Command::Sweep(sweep) => Reply::Swept(self.sweep(now, sweep)),
             Command::Audit(_) | Command::PruneAudit(_) => Reply::Audited,
             Command::EndHold(all) => {
-                Reply::HoldsEnded(all.iter().map(|decision| self.end_hold(now, decision)).collect())
+                Reply::Statuses(all.iter().map(|decision| self.end_hold(now, decision)).collect())
             }
             Command::Archive(_) | Command::PruneArchive(_) => Reply::Archived,
             Command::MakeDue(all) => Reply::Settled(all.iter().map(|id| self.make_due(now, *id)).collect()),
@@ -220,6 +220,7 @@ impl Model {
                 self.key_retention = Some(retention.as_millis() as i64);
                 Reply::Swept(SweepReport::default())
             }
+            Command::Erase(_) => panic!("the model has no contents; the store suite covers erasures"),
             Command::DropDeadLetters(all) => {
                 Reply::Settled(all.iter().map(|id| self.drop_dead_letter(*id)).collect())
             }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use hub_core::control::ArchiveRow;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record};
+use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, KeyUse,
-    MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, Erasure,
+    KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
 };
+use uuid::Uuid;
 
 use super::queue::FakeQueue;
 
@@ -57,6 +59,12 @@ impl MessageStore for Store {
         never()
     }
     async fn discard(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
+        never()
+    }
+    async fn erase(&self, _: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
+        never()
+    }
+    async fn list_archive(&self, _: Uuid, _: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
         never()
     }
     async fn expedite_retries(

@@ -1,0 +1,160 @@
+//! Erasing the content of one message or saga. `job` erases many.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use hub_core::access::Scope;
+use hub_core::control::Formats;
+use hub_core::erasure::{Eraser, ErasureReport};
+use hub_core::error::code;
+use hub_core::id::{MessageId, SagaId};
+use hub_core::job::Exclusion;
+use hub_core::message::Status;
+use hub_core::port::Consistency;
+use hub_core::saga::{Refused, Sagas};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::control::ChangeRequest;
+use super::message::find;
+use super::saga::saga_id;
+use crate::extract::{Params, message_id};
+use crate::hub::Hub;
+use crate::parameters::ReasonHeader;
+use crate::problem::Problem;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new().routes(routes!(erase_message)).routes(routes!(erase_saga))
+}
+
+/// What an erasure has done.
+#[derive(Debug, Serialize, ToSchema)]
+struct ErasureView {
+    /// The messages whose content is gone, since this call or earlier.
+    #[schema(value_type = Vec<String>)]
+    erased: Vec<MessageId>,
+    /// The saga whose contents and replies are gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    saga_id: Option<SagaId>,
+    /// The messages that keep their content. Repeat the call once they have ended.
+    skipped: Vec<SkippedMessageView>,
+}
+
+/// A message that is open, or a dead letter.
+#[derive(Debug, Serialize, ToSchema)]
+struct SkippedMessageView {
+    /// Its id.
+    #[schema(value_type = String, format = "uuid")]
+    id: MessageId,
+    /// Its current state.
+    #[schema(value_type = String, example = "pending")]
+    status: Status,
+}
+
+impl From<ErasureReport> for ErasureView {
+    fn from(report: ErasureReport) -> Self {
+        let skipped = report.skipped.into_iter().map(|(id, status)| SkippedMessageView { id, status });
+        Self { erased: report.messages, saga_id: report.saga, skipped: skipped.collect() }
+    }
+}
+
+/// Erase the content of a message
+///
+/// Removes the content, the metadata and the target's responses of a message that has ended. The record stays, and cannot be sent
+/// again. A publication is erased with its copies, and the message of a saga with that whole saga. A repeat is safe.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/messages/{id}/content",
+    operation_id = "eraseMessage",
+    tag = "messages",
+    params(("id" = String, Path, description = "The message's id.", format = "uuid"), ReasonHeader),
+    responses((status = 200, description = "What is erased, and what is not.", body = ErasureView)),
+)]
+async fn erase_message(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(id): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Json<ErasureView>, Problem> {
+    authorize(&hub, &change, params, body).await?;
+    let id = message_id(&id)?;
+
+    let work = async {
+        let record = find(&hub, &change.caller, id, Consistency::Linearizable, hub.deadline()).await?;
+        let state = hub.read_control(true, hub.deadline()).await?;
+        if let Some(exclusion) = Exclusion::from_erasure(&record, &state.sagas) {
+            let detail = format!("the message cannot be erased yet, because it is {}", exclusion.describe());
+            let problem = Problem::new(code::MESSAGE_CONFLICT, detail);
+            return Err(problem.message_id(id).message_status(record.status.as_str()));
+        }
+
+        let eraser = eraser(&hub, &state.sagas);
+        Ok(hub.store_call(eraser.deadline, eraser.erase_with_related(&record)).await?)
+    };
+    let report = change.audited(&hub, "message.erase", id, work).await?;
+
+    change.log_change();
+    Ok(Json(report.into()))
+}
+
+/// Erase the content of a saga
+///
+/// Removes the contents, the metadata and the replies of a saga that has ended, and erases its messages. A repeat is safe.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/sagas/{id}/content",
+    operation_id = "eraseSaga",
+    tag = "sagas",
+    params(("id" = String, Path, description = "The saga's id.", format = "uuid"), ReasonHeader),
+    responses((status = 200, description = "What is erased, and what is not.", body = ErasureView)),
+)]
+async fn erase_saga(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(id): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<Json<ErasureView>, Problem> {
+    authorize(&hub, &change, params, body).await?;
+    let id = saga_id(&id)?;
+
+    let work = async {
+        let state = hub.read_control(true, hub.deadline()).await?;
+        if let Some(saga) = state.sagas.open().get(&id) {
+            let detail =
+                format!("the saga is {}, and can be erased once it has ended", saga.status().as_str());
+            return Err(Problem::new(code::SAGA_CONFLICT, detail));
+        }
+
+        let eraser = eraser(&hub, &state.sagas);
+        let report = hub.store_call(eraser.deadline, eraser.erase_saga(id)).await?;
+        Ok(report.ok_or(Refused::Missing)?)
+    };
+    let report = change.audited(&hub, "saga.erase", id, work).await?;
+
+    change.log_change();
+    Ok(Json(report.into()))
+}
+
+async fn authorize(hub: &Hub, change: &ChangeRequest, params: Params, body: Body) -> Result<(), Problem> {
+    change.caller.require(Scope::MessagesAdmin)?;
+    change.require_path_only(hub, params, body).await?;
+    hub.require_formats_for_call(Formats::V0_4).await
+}
+
+fn eraser<'a>(hub: &'a Hub, sagas: &'a Sagas) -> Eraser<'a> {
+    Eraser {
+        store: &*hub.store,
+        control: &*hub.control,
+        sagas,
+        cache: &*hub.cache,
+        now: hub.clock.now(),
+        deadline: hub.deadline(),
+    }
+}

@@ -1,0 +1,87 @@
+//! `messages erase`: removes the content of messages that have ended.
+
+use hub_core::id::MessageId;
+use message_hub_client::{Call, Client};
+use serde::Deserialize;
+
+use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
+use crate::{Exit, Failure, Output, output};
+
+/// Erase the content of a message that has ended, or of all that match. This cannot be undone.
+#[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "message-hub messages erase [OPTIONS] <ID>
+       message-hub messages erase [OPTIONS] --correlation-id <ID>",
+    after_help = "Content, metadata and responses go; the record stays. A publication is erased with its copies, and the \
+        message of a saga with that whole saga. Exit code 6 if something keeps its content because it has not ended.",
+    mut_arg("error", |arg| arg.hide(true)),
+    mut_arg("http_status", |arg| arg.hide(true))
+)]
+pub(super) struct Erase {
+    /// The message.
+    #[arg(id = "ids", value_name = "ID", required_unless_present = "filter")]
+    id: Option<MessageId>,
+    /// Why, for the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    #[command(flatten)]
+    choice: JobFilter,
+    /// Only those with this `metadata.correlation_id`.
+    #[arg(long, group = "filter", value_name = "ID")]
+    correlation_id: Option<String>,
+    #[command(flatten)]
+    options: JobOptions,
+}
+
+#[derive(Deserialize)]
+struct Report {
+    erased: Vec<MessageId>,
+    saga_id: Option<String>,
+    skipped: Vec<SkippedMessage>,
+}
+
+#[derive(Deserialize)]
+struct SkippedMessage {
+    id: MessageId,
+    status: String,
+}
+
+impl Erase {
+    pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
+        if let Some(id) = self.id {
+            return erase_one(client, output, &format!("/api/v1/messages/{id}"), self.reason).await;
+        }
+
+        let request = JobRequest {
+            action: "erase",
+            filter: &self.choice,
+            extra_filter: ("correlation_id", self.correlation_id.as_deref()),
+            options: &self.options,
+            reason: self.reason.as_deref(),
+        };
+        bulk::run(client, output, JobKind::Messages, request).await
+    }
+}
+
+/// Erases the message or the saga at `path`.
+pub(crate) async fn erase_one(
+    client: &Client,
+    output: Output,
+    path: &str,
+    reason: Option<String>,
+) -> Result<(), Failure> {
+    let response = client.send(Call::delete(format!("{path}/content")).reason(reason)).await?;
+    let Report { erased, saga_id, skipped } = response.json()?;
+
+    if output.is_table() {
+        let saga = saga_id.map(|id| format!("the saga {id} and ")).unwrap_or_default();
+        output::note(&format!("erased {saga}{}", JobKind::Messages.count(erased.len() as u64, false)));
+    } else {
+        output.raw(&response.body)?;
+    }
+
+    for SkippedMessage { id, status } in &skipped {
+        output::note(&format!("left out: {id} is {status}. Repeat this command once it has ended"));
+    }
+    if skipped.is_empty() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
+}

@@ -1,0 +1,157 @@
+//! Erases a message with its copies, or a saga with its messages: in the store, in the control state and in the shared cache.
+//!
+//! No step depends on what an earlier call has left, so a repeat completes an erasure that was cut off.
+
+use std::time::{Duration, Instant};
+
+use uuid::Uuid;
+
+use crate::control::{ArchiveRow, Command, Reply, SagaCommand};
+use crate::id::{MessageId, RequestId, SagaId};
+use crate::message::{Filter, Record, Status};
+use crate::port::{Erasure, MessageStore, Replicator, SharedCache, StoreError, Submitted};
+use crate::saga::{Saga, Sagas};
+use crate::time::Timestamp;
+use crate::topic::copies_of;
+
+/// How many messages are read at a time in a search for copies.
+const SEARCH_PAGE_SIZE: u32 = 500;
+
+/// What an erasure has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ErasureReport {
+    /// The messages whose content is gone, since now or earlier.
+    pub messages: Vec<MessageId>,
+    /// The same for a saga.
+    pub saga: Option<SagaId>,
+    /// The messages that keep their content, because they have not ended.
+    pub skipped: Vec<(MessageId, Status)>,
+}
+
+/// Carries out erasures. Needs the formats of version 0.4.
+pub struct Eraser<'a> {
+    /// The messages and the archive.
+    pub store: &'a dyn MessageStore,
+    /// The control group.
+    pub control: &'a dyn Replicator<Command, Reply>,
+    /// The sagas in the control state, which must be newer than the messages to erase.
+    pub sagas: &'a Sagas,
+    /// The shared cache.
+    pub cache: &'a dyn SharedCache,
+    /// The time that the records show.
+    pub now: Timestamp,
+    /// The deadline of all calls.
+    pub deadline: Instant,
+}
+
+impl Eraser<'_> {
+    /// Erases a message that has ended, with its copies or with all of its saga. The saga must have ended, too.
+    ///
+    /// # Errors
+    /// The store or the control group has failed. A part may be erased.
+    pub async fn erase_with_related(&self, record: &Record) -> Result<ErasureReport, StoreError> {
+        if let Some(saga) = record.message.saga()
+            && let Some(report) = self.erase_saga(saga.origin.id).await?
+        {
+            return Ok(report);
+        }
+
+        let mut messages = vec![record.message.id];
+        messages.extend(self.copies(record).await?);
+        self.erase_messages(messages).await
+    }
+
+    /// Erases only these messages.
+    ///
+    /// # Errors
+    /// The store has failed.
+    pub async fn erase_messages(&self, messages: Vec<MessageId>) -> Result<ErasureReport, StoreError> {
+        self.write(Erasure { messages, saga: None, at: self.now }).await
+    }
+
+    /// Erases a saga and its messages. `None` if no such saga has ended.
+    ///
+    /// # Errors
+    /// The store or the control group has failed. A part may be erased.
+    pub async fn erase_saga(&self, id: SagaId) -> Result<Option<ErasureReport>, StoreError> {
+        let Some(mut saga) = self.ended_saga(id).await? else { return Ok(None) };
+        saga.erase(self.now);
+
+        // The archive comes first. It keeps this row when the leader archives the saga as the control state has it.
+        let messages = saga.moves().map(|one| one.message).collect();
+        let row = ArchiveRow::for_saga(&saga).into_iter().next();
+        let report = self.write(Erasure { messages, saga: row, at: self.now }).await?;
+
+        if self.sagas.get(id).is_some() {
+            let command = Command::Saga(SagaCommand::Erase { id, at: self.now });
+            let proposal = Submitted { request: RequestId(Uuid::nil()), command };
+            let proposed = self.control.propose(proposal, self.deadline).await;
+            proposed.map_err(|error| StoreError::Unknown(format!("the saga is erased in part: {error}")))?;
+        }
+        Ok(Some(ErasureReport { saga: Some(id), ..report }))
+    }
+
+    async fn ended_saga(&self, id: SagaId) -> Result<Option<Saga>, StoreError> {
+        if let Some(saga) = self.sagas.get(id) {
+            return Ok(saga.ended_at().map(|_| Saga::clone(saga)));
+        }
+
+        let row = self.store.list_archive(id.0, 1, self.deadline).await?.pop();
+        row.filter(|row| row.id == id.0).map_or(Ok(None), ArchiveRow::into_saga)
+    }
+
+    /// The copies of a message that may be a publication.
+    async fn copies(&self, record: &Record) -> Result<Vec<MessageId>, StoreError> {
+        let recorded = copies_of(record);
+        let was_delivered_directly = record.status == Status::Delivered && recorded.is_none();
+        if was_delivered_directly || record.message.publication().is_some() {
+            return Ok(Vec::new());
+        }
+
+        let is_first_attempt = record.attempts.last().is_some_and(|attempt| attempt.number == 1);
+        match recorded.filter(|_| is_first_attempt) {
+            Some(copies) => Ok(copies.into_iter().map(|(_, id)| id).collect()),
+            // A fan-out that was cut off has recorded none of its copies.
+            None => self.search_copies(record).await,
+        }
+    }
+
+    async fn search_copies(&self, record: &Record) -> Result<Vec<MessageId>, StoreError> {
+        let message = &record.message;
+        let filter = Filter {
+            sender: Some(message.sender.clone()),
+            created_after: Some(message.created_at),
+            created_before: Some(message.created_at.plus(Duration::from_millis(1))),
+            ..Filter::default()
+        };
+        let is_copy = |other: &&Record| other.message.publication().is_some_and(|(_, id)| id == message.id);
+
+        let mut copies = Vec::new();
+        let mut after = None;
+        loop {
+            let page = self.store.list(&filter, after, SEARCH_PAGE_SIZE).await?;
+            copies.extend(page.items.iter().filter(is_copy).map(|copy| copy.message.id));
+            after = page.next;
+            if after.is_none() {
+                return Ok(copies);
+            }
+        }
+    }
+
+    async fn write(&self, erasure: Erasure) -> Result<ErasureReport, StoreError> {
+        let ids = erasure.messages.clone();
+        let statuses = self.store.erase(erasure, self.deadline).await?;
+
+        let mut report = ErasureReport::default();
+        for (id, status) in ids.into_iter().zip(statuses) {
+            match status {
+                Some(status) if status.is_final() => report.messages.push(id),
+                Some(status) => report.skipped.push((id, status)),
+                None => {}
+            }
+        }
+
+        self.cache.forget_finished(&report.messages).await;
+        Ok(report)
+    }
+}

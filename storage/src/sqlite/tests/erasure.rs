@@ -1,0 +1,170 @@
+//! Erased content leaves the files with a compaction, and no repair brings it back.
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use hub_core::id::RequestId;
+use hub_core::port::{Entry, Erasure, StateMachine, Submitted};
+use hub_core::time::Timestamp;
+use uuid::Uuid;
+
+use super::{NOW, apply, close, entry, existing_messages, export, file_names, id, mark, open, snapshot_at};
+use crate::sqlite::{Command, SqliteMachine};
+
+async fn run(machine: &mut SqliteMachine, commands: impl Iterator<Item = Command>) {
+    let index = machine.applied().index + 1;
+    let submit = |command| Submitted { request: RequestId(Uuid::from_u128(index.into())), command };
+    let entry = Entry { commands: commands.map(submit).collect(), ..entry(index) };
+    machine.apply(vec![entry], mark(index)).await.unwrap();
+}
+
+/// Cancels and erases messages, in two entries.
+async fn erase(machine: &mut SqliteMachine, indexes: RangeInclusive<u64>) {
+    run(machine, indexes.clone().map(|index| Command::Cancel(id(index)))).await;
+    let erasure =
+        Erasure { messages: indexes.map(id).collect(), saga: None, at: Timestamp::from_millis(NOW) };
+    run(machine, [Command::Erase(erasure)].into_iter()).await;
+}
+
+/// Those of the messages whose content is in any file.
+fn contents_on_disk(folder: &Path, indexes: RangeInclusive<u64>) -> Vec<u64> {
+    let files = std::fs::read_dir(folder).unwrap();
+    // The last connection to close deletes the write-ahead log.
+    let bytes: Vec<u8> =
+        files.filter_map(|file| std::fs::read(file.unwrap().path()).ok()).flatten().collect();
+    let text = String::from_utf8_lossy(&bytes);
+    indexes.filter(|index| text.contains(&format!("{{\"number\":{index},"))).collect()
+}
+
+/// A machine with 300 messages on disk, of which the first 100 are erased.
+async fn with_erasures(folder: &Path) -> SqliteMachine {
+    let mut machine = open(folder).await.unwrap();
+    apply(&mut machine, 1..=300).await;
+    machine.checkpoint().await.unwrap();
+    erase(&mut machine, 1..=100).await;
+    machine
+}
+
+#[tokio::test]
+async fn a_compaction_removes_erased_content_from_all_files_and_keeps_what_is_applied_meanwhile() {
+    let folder = tempfile::tempdir().unwrap();
+    close(with_erasures(folder.path()).await).await;
+    assert_ne!(contents_on_disk(folder.path(), 1..=100), [0; 0], "the erasure alone has left nothing");
+
+    let mut machine = open(folder.path()).await.unwrap();
+    let compactor = machine.compactor();
+    assert_eq!(compactor.erased_since().await, Some(Timestamp::from_millis(NOW)));
+    let load = async {
+        for index in 303..=400 {
+            apply(&mut machine, index..=index).await;
+            tokio::task::yield_now().await;
+        }
+    };
+    let (copy, ()) = tokio::join!(compactor.copy(), load);
+    apply(&mut machine, 401..=410).await;
+    let expected = existing_messages(&machine, 1..=500).await.unwrap();
+    copy.unwrap().install().await.unwrap();
+
+    assert_eq!(compactor.erased_since().await, None);
+    assert_eq!(existing_messages(&machine, 1..=500).await.unwrap(), expected);
+    apply(&mut machine, 411..=420).await;
+    assert_eq!(contents_on_disk(folder.path(), 1..=101), [101]);
+    drop(compactor);
+    close(machine).await;
+
+    let machine = open(folder.path()).await.unwrap();
+    let backlog = machine.reader().backlog(&"target".parse().unwrap()).await.unwrap();
+    assert_eq!((machine.applied(), backlog.depth), (mark(420), 200 + 118));
+    assert_eq!(machine.compactor().erased_since().await, None);
+}
+
+#[tokio::test]
+async fn an_erasure_during_a_compaction_needs_another_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = with_erasures(folder.path()).await;
+    let compactor = machine.compactor();
+
+    let copy = compactor.copy().await.unwrap();
+    erase(&mut machine, 101..=200).await;
+    copy.install().await.unwrap();
+    assert!(compactor.erased_since().await.is_some());
+
+    compactor.copy().await.unwrap().install().await.unwrap();
+    assert_eq!(compactor.erased_since().await, None);
+    assert_eq!(contents_on_disk(folder.path(), 1..=201), [201]);
+}
+
+#[tokio::test]
+async fn a_compaction_that_is_cut_off_leaves_the_old_database_and_is_still_due() {
+    let folder = tempfile::tempdir().unwrap();
+    let crashed = tempfile::tempdir().unwrap();
+    let machine = with_erasures(folder.path()).await;
+
+    let copy = machine.compactor().copy().await.unwrap();
+    assert_eq!(file_names(folder.path()), ["current", "messages-0.db", "messages-302.db"]);
+    for file in std::fs::read_dir(folder.path()).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), crashed.path().join(file.file_name())).unwrap();
+    }
+    drop(copy);
+    assert_eq!(file_names(folder.path()), ["current", "messages-0.db"]);
+
+    let restarted = open(crashed.path()).await.unwrap();
+    assert_eq!(file_names(crashed.path()), ["current", "messages-0.db"]);
+    assert_eq!(restarted.applied(), mark(302));
+    assert!(restarted.compactor().erased_since().await.is_some());
+}
+
+#[tokio::test]
+async fn a_compaction_never_replaces_a_snapshot_that_came_meanwhile() {
+    let (folder, transfer) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut machine = with_erasures(folder.path()).await;
+
+    let copy = machine.compactor().copy().await.unwrap();
+    machine.install(snapshot_at(400, transfer.path()).await).await.unwrap();
+    assert!(copy.install().await.is_err());
+
+    apply(&mut machine, 401..=401).await;
+    assert_eq!(existing_messages(&machine, 1..=500).await.unwrap().len(), 401);
+    assert_eq!(file_names(folder.path()), ["current", "messages-400.db"]);
+}
+
+#[tokio::test]
+async fn a_snapshot_needs_a_compaction_only_if_its_source_did() {
+    let [source, transfer, target] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let leader = with_erasures(source.path()).await;
+    let mut follower = open(target.path()).await.unwrap();
+
+    follower.install(export(leader.snapshot(), transfer.path()).await).await.unwrap();
+    assert!(follower.compactor().erased_since().await.is_some());
+
+    leader.compactor().copy().await.unwrap().install().await.unwrap();
+    follower.install(export(leader.snapshot(), transfer.path()).await).await.unwrap();
+    assert_eq!(follower.compactor().erased_since().await, None);
+}
+
+#[tokio::test]
+async fn a_repair_from_a_node_that_lags_does_not_undo_an_erasure() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut machine = open(folder.path()).await.unwrap();
+    apply(&mut machine, 1..=2).await;
+    let reader = machine.reader();
+    let replicas =
+        [reader.record(id(1)).await.unwrap().unwrap(), reader.record(id(2)).await.unwrap().unwrap()];
+    let damage = async |machine: &SqliteMachine, seq: i64| {
+        let flip = sqlx::query("UPDATE messages SET message_type = 'flipped' WHERE seq = ?").bind(seq);
+        flip.execute(machine.writer().pause().await.unwrap().connection()).await.unwrap();
+    };
+
+    // One is damaged before its erasure, and one after.
+    damage(&machine, 1).await;
+    erase(&mut machine, 1..=2).await;
+    damage(&machine, 2).await;
+
+    for mut replica in replicas {
+        assert!(reader.record(replica.message.id).await.is_err(), "the damage is hidden");
+        reader.replace(&replica).await.unwrap();
+
+        replica.erase(Timestamp::from_millis(NOW));
+        assert_eq!(reader.record(replica.message.id).await.unwrap().unwrap().message, replica.message);
+    }
+}
