@@ -217,7 +217,8 @@ async fn messages(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let sent = api.expect_status(202, post.clone(), url, "/api/v1/messages", Some(later)).await?;
     let path = format!("/api/v1/messages/{}", sent["id"].as_str().context("no id")?);
     api.expect_status(200, delete.clone(), url, &path, None).await?;
-    api.expect_status(409, delete, url, &path, None).await?;
+    api.expect_status(409, delete.clone(), url, &path, None).await?;
+    api.expect_status(200, delete, url, &format!("{path}/content"), None).await?;
     let batch = json!({"messages": [message(name), {"target_service": "x"}, message("nobody")]});
     let results = api.expect_status(200, post, url, "/api/v1/messages/batch", Some(batch)).await?;
     ensure!(results["results"].as_array().map(Vec::len) == Some(3), "{results}");
@@ -406,6 +407,7 @@ async fn sagas_and_schedules(api: &Contract, url: &str, name: &str) -> anyhow::R
     {
         call(409, Method::POST, &format!("{saga}/{action}"), body).await?;
     }
+    call(200, Method::DELETE, &format!("{saga}/content"), None).await?;
 
     let schedule = format!("/api/v1/schedules/{name}");
     call(201, Method::PUT, &schedule, Some(json!({"cron": "@yearly", "message": message(name)}))).await?;

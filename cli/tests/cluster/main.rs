@@ -10,6 +10,7 @@ mod contract;
 mod database;
 mod doctor;
 mod encryption;
+mod erasure;
 mod every_field;
 mod files;
 mod health;

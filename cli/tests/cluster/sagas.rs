@@ -148,7 +148,7 @@ async fn the_copy_of_a_scheduled_publication_can_be_resent_but_not_the_message_o
         Ok(())
     })
     .await?;
-    let preview = user.succeed("messages resend --service stock --dry-run").await?.to_string();
+    let preview = user.succeed("messages resend --service stock --dry-run").await?["newest"].to_string();
     assert!(preview.contains(&id(&copy)?) && !preview.contains(&action), "{preview}");
     node.stop().await;
     Ok(())
