@@ -182,6 +182,23 @@ async fn a_saga_is_erased_whole_through_any_of_its_messages_once_it_has_ended() 
 }
 
 #[tokio::test]
+async fn a_job_names_an_open_saga_once_even_if_only_a_later_step_matches() {
+    let harness = harness().await;
+    let fakes = &harness.fakes;
+    let id = start(&harness).await;
+    let first =
+        fakes.control.view().sagas.get(id).unwrap().message(fakes.clock.now(), Duration::MAX).unwrap();
+    let ids = json!([first.id]);
+    fakes.store.accept(vec![first], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
+
+    for service in ["stock", "printer"] {
+        let job = preview(&harness, "erase", json!({"service": service})).await.expect(200).json();
+        let excluded = &job["excluded"][0];
+        assert_eq!((&excluded["reason"], &excluded["ids"]), (&json!("open_saga"), &ids), "{job}");
+    }
+}
+
+#[tokio::test]
 async fn an_erasure_with_an_unknown_outcome_says_so() {
     let harness = harness().await;
     let id = start(&harness).await;

@@ -1,6 +1,7 @@
 //! `messages erase`: removes the content of messages that have ended.
 
 use hub_core::id::MessageId;
+use hub_core::message::Status;
 use message_hub_client::{Call, Client};
 use serde::Deserialize;
 
@@ -43,7 +44,7 @@ struct Report {
 #[derive(Deserialize)]
 struct SkippedMessage {
     id: MessageId,
-    status: String,
+    status: Status,
 }
 
 impl Erase {
@@ -81,7 +82,11 @@ pub(crate) async fn erase_one(
     }
 
     for SkippedMessage { id, status } in &skipped {
-        output::note(&format!("left out: {id} is {status}. Repeat this command once it has ended"));
+        let cure = match status {
+            Status::DeadLetter => "Replay or discard it, and repeat this command",
+            _ => "Repeat this command once it has ended",
+        };
+        output::note(&format!("left out: {id} is {}. {cure}", status.as_str()));
     }
     if skipped.is_empty() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }

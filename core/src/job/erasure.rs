@@ -1,5 +1,5 @@
-//! Reads what a job erases: first the messages, then the sagas that have ended. A saga is found by its steps, because it outlives
-//! its messages.
+//! Reads what a job erases: first the messages, then the sagas. A saga is found by its steps, because it holds their contents
+//! before and after their messages exist.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -64,17 +64,21 @@ async fn scan_sagas(
         *is_taken.entry(*id).or_default() |= takes(spec, saga);
     }
 
+    // The last page names each open saga by its current message.
+    let open = sagas.open().values().filter(|saga| last.is_none() && takes(spec, saga));
+
     Ok(ScanPage {
+        records: Vec::new(),
+        excluded: open.map(|saga| (saga.current.message, Exclusion::OpenSaga)).collect(),
         sagas: is_taken.into_iter().filter_map(|(id, is_taken)| is_taken.then_some(id)).collect(),
         next: last.map(|last| JobCursor { after: Some(last), ..JobCursor::SAGAS }),
-        ..ScanPage::default()
     })
 }
 
-/// Whether a saga that has ended was open within the times of the job, and has a step that meets the other conditions.
+/// Whether a saga was open within the times of the job, and has a step that meets the other conditions.
 fn takes(spec: &JobSpec, saga: &Saga) -> bool {
     let selector = &spec.selector;
-    let was_open = selector.after.is_none_or(|after| saga.updated_at >= after)
+    let was_open = selector.after.is_none_or(|after| saga.ended_at().is_none_or(|end| end >= after))
         && selector.before.is_none_or(|before| saga.created_at < before)
         && saga.created_at <= spec.started_at.plus(MAX_CLOCK_SKEW);
 

@@ -119,7 +119,7 @@ impl Exclusion {
             Self::Resent => "made by an earlier resend",
             Self::TopicCopy => "copied from a publication, which is resent itself",
             Self::Erased => "already erased",
-            Self::Open => "still to be delivered; wait for that, or cancel it",
+            Self::Open => "still to be delivered; wait for that, cancel it, or discard it if it is held",
             Self::DeadLetter => "kept as a dead letter; replay or discard it first",
             Self::OpenSaga => "part of a saga that has not ended; wait for that, or abort the saga",
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use hub_core::error::chain;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{Check, CheckStatus, Clock as _};
 use hub_core::reloadable::Reloadable;
@@ -69,6 +70,7 @@ impl CompactionWorker {
 
             pause = if failure.is_some() { backoff } else { INTERVAL };
             self.check.set(failure.map(|error| {
+                let error = chain(&*error);
                 tracing::warn!(%error, "cannot compact the message database; trying again");
                 let detail = format!("erased content is still in the database file: {error}");
                 Check { name: "erasure", status: CheckStatus::Degraded, detail }

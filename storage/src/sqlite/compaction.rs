@@ -24,7 +24,7 @@ use super::vacuum::FreeBytes;
 use super::writer::Writer;
 use super::{backup, database};
 
-/// How long reads that have begun may go on with the old file.
+/// How long the old file stays open after the switch, and after each check that finds a read on it.
 const READ_GRACE: Duration = Duration::from_secs(1);
 
 const DURING: &str = "compacting the database";
@@ -137,7 +137,12 @@ impl CompactedCopy {
 
         // From here on, `self.writer` has the old file.
         self.file.name = Some(old_name);
+
+        // Closing the pool would fail the reads that wait for a connection.
         tokio::time::sleep(READ_GRACE).await;
+        while old_readers.num_idle() < old_readers.size() as usize {
+            tokio::time::sleep(READ_GRACE).await;
+        }
         old_readers.close().await;
         self.writer.close().await
     }

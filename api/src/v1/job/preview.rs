@@ -29,6 +29,7 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
     let enough = hub.clock.instant() + COUNT_TIMEOUT;
     let mut matched = HashSet::new();
     let mut excluded = BTreeMap::<Exclusion, JobExclusion>::new();
+    let mut in_open_sagas = HashSet::new();
     let mut saga_count = 0;
     let sagas = hub.view.current().sagas.clone();
 
@@ -41,6 +42,11 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
         let found = scan(&*hub.store, &sagas, spec, at, PAGE_SIZE, deadline);
         let found = hub.store_call(deadline, found).await.map_err(read_problem)?;
         for (id, exclusion) in found.excluded {
+            // Such a message is found both by itself and through its saga.
+            if exclusion == Exclusion::OpenSaga && !in_open_sagas.insert(id) {
+                continue;
+            }
+
             let group = excluded.entry(exclusion).or_insert_with(|| JobExclusion {
                 reason: exclusion.as_str(),
                 explanation: exclusion.describe(),

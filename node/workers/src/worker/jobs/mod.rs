@@ -21,7 +21,7 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply, State};
-use hub_core::job::{JobCursor, JobSpec, ScanPage, scan};
+use hub_core::job::{Action, JobCursor, JobSpec, ScanPage, scan};
 use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator, SharedCache, StoreError};
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
@@ -100,8 +100,9 @@ impl JobScheduler {
         let mut work = FuturesUnordered::new();
         loop {
             let now = state.borrow_and_update().clone();
-            // Restored messages stay unchanged until an operator has checked them.
-            for job in now.jobs.running().filter(|_| now.restore_hold.is_none()) {
+            // Restored messages keep their state until an operator has checked them. An erasure changes no state.
+            let may_run = |spec: &JobSpec| now.restore_hold.is_none() || spec.action == Action::Erase;
+            for job in now.jobs.running().filter(|job| may_run(&job.spec)) {
                 let id = job.id;
                 if busy.insert(id) {
                     let runner = JobRunner::new(&self.ports, term, job);

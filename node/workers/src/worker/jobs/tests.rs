@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{ArchiveRow, Command, Formats, JobCommand, Reply};
+use hub_core::control::{ArchiveRow, Command, Formats, JobCommand, Reply, RestoreHold};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::job::{Action, Job, JobCounts, JobId, JobSpec, Selector, Status as JobStatus};
 use hub_core::message::{
@@ -174,9 +174,11 @@ impl MessageStore for FakeStore {
     async fn erase(&self, _: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
         panic!("nothing is erased")
     }
+
     async fn list_archive(&self, _: Uuid, _: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
-        panic!("nothing is erased")
+        Ok(Vec::new())
     }
+
     async fn expedite_retries(
         &self,
         _: &ServiceName,
@@ -359,6 +361,16 @@ async fn a_job_waits_while_the_backlog_is_half_full() {
         () = harness.lead() => panic!("ended by itself"),
         job = told => assert_eq!(job.counts.done, u64::from(DEAD_LETTERS)),
     }
+}
+
+#[tokio::test]
+async fn an_erasure_runs_before_a_restored_cluster_is_resumed_and_skips_dead_letters() {
+    let harness = Harness::of(Action::Erase, Formats::V0_4, 0);
+    let hold = RestoreHold { backup_at: Timestamp::EPOCH };
+    harness.control.state.send_modify(|state| state.restore_hold = Some(hold));
+
+    let job = harness.lead_until(JobStatus::Finished).await;
+    assert_eq!(job.counts, JobCounts { done: 0, skipped: DEAD_LETTERS.into(), failed: 0 });
 }
 
 #[tokio::test]
