@@ -60,6 +60,7 @@ commands! {
     access_denials() = "access denials";
     topics_list() = "topics list";
     topics_get(name) = "topics get {}";
+    topics_create(name) = "topics create {}";
     topics_delete(name) = "topics delete {}";
     topics_subscribe(name, service) = "topics subscribe {} {}";
     topics_unsubscribe(name, service) = "topics unsubscribe {} {}";

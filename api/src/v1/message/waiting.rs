@@ -250,8 +250,7 @@ pub(crate) fn service_blocker(name: &ServiceName, state: &State, now: Timestamp)
             let explanation = format!(
                 "the topic {name} was deleted: its publications wait until it is created again and has a subscriber"
             );
-            let create = command::render("topics create {}", &[name.to_string()]);
-            Some(WaitingFor::new("registration", explanation).action(create))
+            Some(WaitingFor::new("registration", explanation).action(command::topics_create(name)))
         }
         Admission::NoTarget => Some(
             WaitingFor::new("registration", format!("{name} is not registered"))
