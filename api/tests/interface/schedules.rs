@@ -1,8 +1,12 @@
 //! Schedules: definitions, times and rights.
 
 use hub_core::access::Scope;
+use hub_core::control::{Command, DatabaseCommand, Marker};
 use hub_core::error::code;
+use hub_core::id::RequestId;
+use hub_core::port::Clock;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::harness::{Call, Harness, token};
 
@@ -89,6 +93,32 @@ async fn a_run_that_is_repeated_with_its_key_fires_once() {
     };
     let (first, second) = tokio::join!(run(), run());
     assert_eq!((first, harness.fakes.control.view().firings.len()), (second, 1));
+}
+
+#[tokio::test]
+async fn a_loss_of_writes_names_the_schedules_that_last_ran_in_its_span() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let fakes = &harness.fakes;
+    let run = async |name: &str| {
+        fakes.clock.0.fetch_add(1_000, std::sync::atomic::Ordering::SeqCst);
+        let path = format!("/api/v1/schedules/{name}");
+        harness.call(Call::put(&path).admin().json(&definition())).await.expect(201);
+        harness.call(Call::post(&format!("{path}/run")).admin()).await.expect(202);
+    };
+    run("earlier").await;
+    run("nightly").await;
+
+    let [lost, marker] = [1, 2].map(|sequence| Marker { writer: Uuid::nil(), sequence });
+    fakes.control.set_clock(fakes.clock.now());
+    for command in [
+        DatabaseCommand::Marked { previous: None, marker: lost },
+        DatabaseCommand::Rewound { lost, marker, since: fakes.clock.now() },
+    ] {
+        fakes.control.apply(RequestId(Uuid::nil()), Command::Database(command));
+    }
+
+    let overview = harness.call(Call::get("/api/v1/overview").admin()).await.expect(200).text();
+    assert!(overview.contains("`schedules run` repeats it: nightly;"), "{overview}");
 }
 
 #[tokio::test]

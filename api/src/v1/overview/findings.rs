@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hub_core::breaker::{Mode, Record};
-use hub_core::control::State;
+use hub_core::control::{DataLoss, State};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{self, BlockedKeyCount};
 use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
+use hub_core::schedule::Run;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{self, TransactionId};
 use hub_types::command;
@@ -291,6 +292,7 @@ fn data_loss_finding(state: &State) -> Option<Finding> {
             all.len()
         ),
     };
+    let runs = lost_runs(state, loss);
     let forgotten = if loss.until.since(loss.since) > transaction::RETENTION {
         "; transactions that ended over a minute before the failover are not listed, and their messages may be lost, held again \
          (the finding `unknown_transactions`), or expired as `never_released` although they were released"
@@ -299,12 +301,29 @@ fn data_loss_finding(state: &State) -> Option<Finding> {
     };
     let explanation = format!(
         "PostgreSQL went back in time: messages accepted {span} may be lost, and those delivered or cancelled then may arrive \
-         again{commits}{forgotten}; have the senders repeat what has not arrived, and only then end this finding with `{resume}`"
+         again{commits}{runs}{forgotten}; have the senders repeat what has not arrived, and only then end this finding with `{resume}`"
     );
 
     // The command erases the span and the list, so it is not offered as the next step.
     let finding = Finding::new("data_loss", Severity::Critical, explanation, "");
     Some(Finding { since, transactions, action: None, ..finding })
+}
+
+/// Names the schedules whose last run may be lost. The hub is their sender, and does not repeat a run.
+fn lost_runs(state: &State, loss: &DataLoss) -> String {
+    const MAX_NAMES: usize = 20;
+
+    let is_in_span = |run: &Run| (loss.since..=loss.until).contains(&run.message.time());
+    let affected =
+        state.schedules.values().filter(|schedule| schedule.last_run.as_ref().is_some_and(is_in_span));
+    let names: Vec<_> = affected.map(|schedule| schedule.name.as_str()).collect();
+
+    let list = match names.len() {
+        0 => return String::new(),
+        1..=MAX_NAMES => names.join(", "),
+        count => format!("{} and {} more", names[..MAX_NAMES].join(", "), count - MAX_NAMES),
+    };
+    format!("; the last run of these schedules may be lost, and `schedules run` repeats it: {list}")
 }
 
 fn pause_finding(state: &State) -> Option<Finding> {
