@@ -150,6 +150,11 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     return scope !== undefined && scope.root.#state === "open";
   }
 
+  /** The scope that has started the caller, unless it has committed. */
+  static aroundCaller<Connection>(adapter: Adapter<Connection>): Scope<Connection> | undefined {
+    return Scope.#enclosing(adapter);
+  }
+
   /** Runs `hook` after the end of the open transaction around the caller, or at once if there is none. */
   static async afterEnclosing(hook: Hook): Promise<void> {
     const outermost = [...(enclosing.getStore()?.values() ?? [])].find(({ root }) => root.#state === "open");
@@ -161,6 +166,10 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     const scope = enclosing.getStore()?.get(adapter) as Scope<Connection> | undefined;
     const effective = scope && scope.#effective();
     return effective && effective.#state !== "committed" ? effective : undefined;
+  }
+
+  get isOpen(): boolean {
+    return this.#state === "open" && (this.parent?.isOpen ?? true);
   }
 
   use(): void {
@@ -279,8 +288,7 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   }
 
   #requireOpen(): void {
-    if (this.#state !== "open") throw new Error("the transaction has ended");
-    if (this.parent) this.parent.#requireOpen();
+    if (!this.isOpen) throw new Error("the transaction has ended");
   }
 
   #statementsUpToRoot(): number {

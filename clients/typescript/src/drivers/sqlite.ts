@@ -4,14 +4,18 @@ import type { DatabaseAdapter, SqlValue } from "../adapter.js";
 import { Database } from "../database.js";
 import { Scope } from "../scope.js";
 import { schemaSql } from "../tables.js";
-import {
-  intercept,
-  isWrite,
-  withinTransaction,
-  type GuardScope,
-  type Method,
-  type Wrapper,
-} from "./guards.js";
+import { settledWithin, sleep } from "../timers.js";
+import { intercept, withinTransaction, type GuardScope, type Method, type Wrapper } from "./guards.js";
+import { isRead } from "./sqlite-reads.js";
+
+/** The iterator that holds up a rollback may itself be waiting for the next transaction. */
+const MAX_ROLLBACK_WAIT_MS = 5000;
+const RETRY_MS = 10;
+const ENDED = "the transaction has ended, or has not begun";
+const OUTSIDER =
+  "this write would become part of another caller's transaction, and be rolled back with it: run it in database.transaction";
+const LEFTOVER =
+  "the transaction that started this code has ended, so a retry would repeat this write. If it is independent, run it in database.transaction with { within: null }";
 
 export interface SQLiteConnection {
   /** `node:sqlite` calls it `isTransaction`. */
@@ -20,6 +24,9 @@ export interface SQLiteConnection {
   exec(sql: string): unknown;
   prepare(sql: string): { all(...values: unknown[]): unknown[]; run(...values: unknown[]): unknown };
 }
+
+type Methods = { exec: Method; prepare: Method; pragma?: Method };
+type Rows = Iterator<unknown>;
 
 /**
  * SQLite through a connection of `node:sqlite`, `better-sqlite3` or `libsql`. While a transaction is open,
@@ -30,77 +37,236 @@ export class SQLiteDatabase<Connection extends SQLiteConnection> extends Databas
     // A vote must survive a power cut, and some drivers do not sync the write-ahead log by default.
     connection.exec("PRAGMA synchronous = FULL");
     connection.exec(schemaSql("sqlite"));
-    super(sqliteAdapter(connection));
+    super(new SQLiteAdapter(connection));
   }
 }
 
-function sqliteAdapter<Connection extends SQLiteConnection>(
-  connection: Connection,
-): DatabaseAdapter<Connection> {
-  let isOpen = false;
-  const adapter: DatabaseAdapter<Connection> = {
-    dialect: "sqlite",
-    query: querySQLite,
-    guard,
-    async transaction(work) {
-      connection.exec("BEGIN IMMEDIATE");
-      isOpen = true;
-      try {
-        const value = await work(unrestricted);
-        connection.exec("COMMIT");
-        return value;
-      } catch (error) {
-        rollBack(connection, error);
-        throw error;
-      } finally {
-        isOpen = false;
-      }
-    },
-  };
+/** Runs one transaction at a time on a connection that the application uses, too. */
+class SQLiteAdapter<Connection extends SQLiteConnection> implements DatabaseAdapter<Connection> {
+  readonly dialect = "sqlite";
+  readonly query = querySQLite;
+  /** A view of the connection that refuses nothing. */
+  readonly #unrestricted: Connection;
+  #transaction: Transaction | undefined;
 
-  const unrestricted = refuseWrites(connection, () => isOpen && !Scope.isOpenAroundCaller(adapter));
-  return adapter;
+  constructor(connection: Connection) {
+    this.#unrestricted = originalView(connection);
+    this.#restrict(connection);
+  }
+
+  async transaction<T>(work: (raw: Connection) => Promise<T>): Promise<T> {
+    const transaction = new Transaction(this.#unrestricted);
+    this.#transaction = transaction;
+
+    try {
+      const value = await work(this.#unrestricted);
+      transaction.commit();
+      return value;
+    } catch (error) {
+      await transaction.rollBack().catch((cause: unknown) => {
+        throw new AggregateError([error], "the transaction failed, and so did its rollback", { cause });
+      });
+      throw error;
+    }
+  }
+
+  guard(connection: Connection, scope: GuardScope): Connection {
+    const checked: Wrapper = (method, ...args) => this.#use(scope).run(() => method(...args));
+
+    return intercept(connection, {
+      exec: (exec, sql, ...rest) => checked(exec, withinTransaction(String(sql)), ...rest),
+      pragma: checked,
+      prepare: (prepare, sql, ...rest) => {
+        const statement = prepare(withinTransaction(String(sql)), ...rest) as object;
+        return intercept(statement, {
+          run: checked,
+          get: checked,
+          all: checked,
+          iterate: (iterate, ...args) => {
+            const rows = this.#use(scope).track(iterate(...args) as Rows);
+            return isRead(String(sql)) ? rows : checkFirstStep(rows, checked);
+          },
+        });
+      },
+    });
+  }
+
+  /** Changes the application's own object. */
+  #restrict(connection: Connection): void {
+    const { exec, prepare, pragma } = this.#unrestricted as unknown as Methods;
+
+    const restricted: Methods = {
+      exec: (sql, ...rest) => {
+        const run = (text: unknown) => {
+          const result = exec(text, ...rest);
+          return result === this.#unrestricted ? connection : result;
+        };
+        if (isRead(String(sql))) return run(sql);
+
+        const transaction = this.#admitWrite();
+        return transaction ? transaction.run(() => run(withinTransaction(String(sql)))) : run(sql);
+      },
+      prepare: (sql, ...rest) => this.#restrictStatement(prepare(sql, ...rest) as object, String(sql)),
+    };
+
+    // That of better-sqlite3 does not call `prepare`.
+    if (pragma) {
+      restricted.pragma = (source, ...rest) => {
+        if (!isRead(`PRAGMA ${String(source)}`)) this.#admitWrite();
+        return pragma(source, ...rest);
+      };
+    }
+    Object.assign(connection, restricted);
+  }
+
+  #restrictStatement(statement: object, sql: string): object {
+    const tracked: Wrapper = (iterate, ...args) => {
+      const rows = iterate(...args) as Rows;
+      return Scope.isOpenAroundCaller(this) ? this.#transaction?.track(rows) : rows;
+    };
+    if (isRead(sql)) return intercept(statement, { iterate: tracked });
+
+    const substitute = withinTransaction(sql);
+    const checked: Wrapper = (method, ...args) => {
+      const transaction = this.#admitWrite();
+      if (!transaction) return method(...args);
+      return transaction.run(() =>
+        substitute === sql ? method(...args) : this.#unrestricted.prepare(substitute).run(),
+      );
+    };
+
+    return intercept(statement, {
+      run: checked,
+      get: checked,
+      all: checked,
+      iterate: (iterate, ...args) => {
+        this.#admitWrite();
+        return checkFirstStep(tracked(iterate, ...args) as Rows, checked);
+      },
+    });
+  }
+
+  /** The caller's transaction, if it has one. Throws if the write would end up anywhere else. */
+  #admitWrite(): Transaction | undefined {
+    const scope = Scope.aroundCaller(this);
+    if (scope && !scope.isOpen) throw new Error(LEFTOVER);
+    if (scope) return this.#use(scope);
+
+    if (this.#transaction?.holdsConnection) throw new Error(OUTSIDER);
+    return undefined;
+  }
+
+  #use(scope: GuardScope): Transaction {
+    scope.use();
+    if (!this.#transaction?.isUsable) throw new Error(ENDED);
+    return this.#transaction;
+  }
 }
 
-/** Changes the application's own object. Returns a view of it without the refusal. */
-function refuseWrites<Connection extends SQLiteConnection>(
-  connection: Connection,
-  isOutsider: () => boolean,
-): Connection {
-  const exec = connection.exec.bind(connection) as Method;
-  const prepare = connection.prepare.bind(connection) as Method;
-  const checked: Wrapper = (method, ...args) => {
-    if (isOutsider())
-      throw new Error(
-        "this write would become part of another caller's transaction, and be rolled back with it: run it in database.transaction",
-      );
-    return method(...args);
-  };
+/** From BEGIN until the COMMIT or ROLLBACK has succeeded. */
+class Transaction {
+  holdsConnection = true;
+  readonly #iterators = new Set<Rows>();
+  #hasEndedEarly = false;
+  #areIteratorsClosed = false;
 
-  Object.assign(connection, {
-    exec: (...args: unknown[]) => (isWrite(String(args[0])) ? checked(exec, ...args) : exec(...args)),
-    prepare(...args: unknown[]) {
-      const statement = prepare(...args) as object;
-      return isWrite(String(args[0])) ? checkRuns(statement, checked) : statement;
-    },
-  });
+  constructor(private readonly connection: SQLiteConnection) {
+    connection.exec("BEGIN IMMEDIATE");
+  }
 
+  get isUsable(): boolean {
+    return !this.#hasEndedEarly && isInTransaction(this.connection);
+  }
+
+  run(statement: () => unknown): unknown {
+    try {
+      return statement();
+    } finally {
+      // The next transaction that the driver begins must not pass for this one.
+      if (!isInTransaction(this.connection)) this.#hasEndedEarly = true;
+    }
+  }
+
+  /** An iterator that the rollback may close. It then throws, so that its rows do not seem complete. */
+  track(rows: Rows): Rows {
+    this.#iterators.add(rows);
+    return intercept(rows, {
+      next: (next) => {
+        if (this.#areIteratorsClosed) throw new Error(ENDED);
+        return next();
+      },
+    });
+  }
+
+  commit(): void {
+    this.connection.exec("COMMIT");
+    this.#release();
+  }
+
+  /** If the wait ends first, the attempts go on, and the connection stays held. */
+  async rollBack(): Promise<void> {
+    if (this.#tryRollBack()) return;
+
+    this.#areIteratorsClosed = true;
+    for (const rows of this.#iterators) rows.return?.();
+    if (!this.#tryRollBack()) await settledWithin(MAX_ROLLBACK_WAIT_MS, [this.#retryRollBack()]);
+  }
+
+  async #retryRollBack(): Promise<void> {
+    do await sleep(RETRY_MS, undefined, false);
+    while (!this.#tryRollBack());
+  }
+
+  /** better-sqlite3 refuses it while any iterator is open. */
+  #tryRollBack(): boolean {
+    try {
+      if (isInTransaction(this.connection)) this.connection.exec("ROLLBACK");
+    } catch (error) {
+      if (String(error).includes("connection is busy")) return false;
+
+      // Early versions of `node:sqlite` show only by this error that SQLite has rolled back already.
+      if (!String(error).includes("no transaction is active")) throw error;
+    }
+
+    this.#release();
+    return true;
+  }
+
+  #release(): void {
+    this.holdsConnection = false;
+    this.#iterators.clear();
+  }
+}
+
+/** A view that keeps the methods that the connection has now. */
+function originalView<Connection extends SQLiteConnection>(connection: Connection): Connection {
+  const { exec, prepare, pragma } = connection as unknown as Methods;
   const view: Connection = intercept(connection, {
     exec(_, ...args) {
-      const result = exec(...args);
+      const result = exec.apply(connection, args);
       return result === connection ? view : result;
     },
-    prepare: (_, ...args) => prepare(...args),
+    prepare: (_, ...args) => prepare.apply(connection, args),
+    // That of libsql calls `this.prepare`.
+    pragma: (_, ...args) => pragma?.apply(view, args),
   });
   return view;
 }
 
-function checkRuns(statement: object, checked: Wrapper): object {
-  return intercept(statement, { run: checked, get: checked, all: checked, iterate: checked });
+/** A statement with RETURNING does all of its writing when its first row is read. */
+function checkFirstStep(rows: Rows, checked: Wrapper): Rows {
+  let hasBegun = false;
+  return intercept(rows, {
+    next(next) {
+      const step = hasBegun ? next() : checked(next);
+      hasBegun = true;
+      return step;
+    },
+  });
 }
 
 export function querySQLite(connection: SQLiteConnection, sql: string, values: SqlValue[]): unknown[] {
-  requireTransaction(connection);
+  if (!isInTransaction(connection)) throw new Error(ENDED);
   const statement = connection.prepare(sql);
   if (/^SELECT|RETURNING/.test(sql)) return statement.all(...values);
 
@@ -108,34 +274,7 @@ export function querySQLite(connection: SQLiteConnection, sql: string, values: S
   return [];
 }
 
-function guard<Connection extends SQLiteConnection>(connection: Connection, scope: GuardScope): Connection {
-  const checked: Wrapper = (method, ...args) => {
-    scope.use();
-    requireTransaction(connection);
-    return method(...args);
-  };
-
-  return intercept(connection, {
-    exec: (exec, sql, ...rest) => checked(exec, withinTransaction(String(sql)), ...rest),
-    prepare(prepare, sql, ...rest) {
-      return checkRuns(prepare(withinTransaction(String(sql)), ...rest) as object, checked);
-    },
-  });
-}
-
+/** SQLite rolls back by itself after some errors. */
 function isInTransaction(connection: SQLiteConnection): boolean {
   return connection.inTransaction ?? connection.isTransaction ?? true;
-}
-
-/** SQLite rolls back by itself after some errors. */
-function requireTransaction(connection: SQLiteConnection): void {
-  if (!isInTransaction(connection)) throw new Error("the transaction has ended, or has not begun");
-}
-
-function rollBack(connection: SQLiteConnection, failure: unknown): void {
-  try {
-    if (isInTransaction(connection)) connection.exec("ROLLBACK");
-  } catch (cause) {
-    throw new AggregateError([failure], "the transaction failed, and so did its rollback", { cause });
-  }
 }
