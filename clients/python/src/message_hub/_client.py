@@ -1,6 +1,5 @@
 """The blocking client."""
 
-import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ from ._calls import Call, MessageOptions, ReplyWait, ServiceSettings
 from ._config import Config, Token
 from ._consumer import Consumer
 from ._errors import HubError
+from ._exits import run_consumer
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import Transport
@@ -156,7 +156,7 @@ class Hub:
         """
         self._is_sender_checked |= receiver._database is not None
         consumer = Consumer(self._config, self.service, receiver, concurrency, lease_seconds)
-        asyncio.run(consumer.run(stop, shutdown_timeout))
+        run_consumer(consumer.run(stop, shutdown_timeout))
 
     def outbox(self) -> Outbox:
         """An outbox for a transaction that the block commits itself. See also `Database.outbox`.

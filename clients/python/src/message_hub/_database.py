@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ._batches import Outbox
+from ._exits import ForkBoundary
 from ._json import loads
 from ._message import ContentT, Message, Reject
 from ._outcome import encode_reply, require_done
@@ -64,7 +65,8 @@ class Database(ABC, Generic[ConnectionT]):
         outbox._warn_without_check_backs()
         outer = enclosing_scope(self)
         with self.transaction() as connection:
-            yield connection, outbox
+            with ForkBoundary():
+                yield connection, outbox
             if outer:
                 self._hold_at_commit(outer, outbox)
             else:
@@ -174,7 +176,8 @@ class Database(ABC, Generic[ConnectionT]):
         self, function: Callable[[T, ConnectionT], object], argument: T, connection: ConnectionT
     ) -> object:
         """Runs a handler, or a step of a participant."""
-        return function(argument, connection)
+        with ForkBoundary():
+            return function(argument, connection)
 
     def _submit(self, function: Callable[[], T], loop: asyncio.AbstractEventLoop | None) -> Future[T]:
         """Starts a function that uses this database. `loop` is the application's."""

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from ._commits import databases
+from ._cursors import TrackingConnection
 from ._database import ConnectionT, Database
 from ._schema import statements
 from ._scope import NOT_COMMITTED, join_or_begin
@@ -25,6 +26,10 @@ class _PostgresConnection(Protocol):
 PostgresConnectionT = TypeVar("PostgresConnectionT", bound=_PostgresConnection)
 
 _ENDED = "the transaction has ended"
+_ROLLED_BACK = (
+    "not authorized: the transaction was rolled back inside its block, by `rollback` or by an error such as"
+    " that of INSERT OR ROLLBACK, so no statement may follow"
+)
 _INSUFFICIENT_PRIVILEGE = "42501"
 # After another statement, END may close the body of a function.
 _FINAL_COMMIT = re.compile(
@@ -64,13 +69,19 @@ class SQLiteDatabase(_DriverDatabase[sqlite3.Connection]):
     @contextmanager
     def _begin(self) -> Iterator[sqlite3.Connection]:
         # A cached statement would bypass the authorizer.
-        with closing(sqlite3.connect(self._path, timeout=30, cached_statements=0)) as connection, connection:
+        connection = sqlite3.connect(self._path, timeout=30, cached_statements=0, factory=TrackingConnection)
+        with closing(connection), connection:
             connection.execute("PRAGMA foreign_keys = ON")
             connection.execute("BEGIN IMMEDIATE")
             connection.set_authorizer(_Authorizer(connection))
             try:
                 yield connection
+            except sqlite3.DatabaseError as error:
+                if str(error) == "not authorized" and not connection.in_transaction:
+                    raise sqlite3.DatabaseError(_ROLLED_BACK) from error
+                raise
             finally:
+                connection.cursors.close()
                 connection.set_authorizer(lambda *_: sqlite3.SQLITE_OK)
 
             if not connection.in_transaction:

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ._attempt import Attempt, current_attempt
+from ._exits import ForkBoundary
 from ._inbox import Inbox
 from ._message import Message, Reject, Retry
 from ._outcome import encode_reply
@@ -84,7 +85,8 @@ class Handlers:
                 if (reply := self._recall(message)) is not None:
                     return reply
 
-                result = handler(message)
+                with ForkBoundary():
+                    result = handler(message)
                 if inspect.iscoroutine(result):
                     supervised = _supervise(result, attempt)
                     result = asyncio.run_coroutine_threadsafe(
@@ -169,6 +171,7 @@ async def _supervise(work: Awaitable[object], attempt: Attempt) -> object:
 
 async def _capture(work: Awaitable[object]) -> object:
     try:
-        return await work
+        with ForkBoundary():
+            return await work
     except (Exception, SystemExit, asyncio.CancelledError) as error:
         return error

@@ -11,6 +11,8 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, Generic, TypeVar
 
+from ._exits import contain_exits
+
 T = TypeVar("T")
 
 _Work = tuple[Callable[[], Any], Future[Any]]
@@ -39,6 +41,7 @@ class PerProcess(Generic[T]):
 
 def _start_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.new_event_loop()
+    contain_exits(loop)
     threading.Thread(target=loop.run_forever, name="message-hub-loop", daemon=True).start()
     return loop
 

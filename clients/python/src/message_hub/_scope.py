@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ._attempt import AbortedError, attempts, current_attempt
+from ._exits import ForkBoundary
 from ._warnings import warn_once
 
 if TYPE_CHECKING:
@@ -87,13 +88,14 @@ def _transaction(
         # Never reset: FastAPI ends the block of a dependency in another context.
         _scopes.set((*open_scopes(), scope))
         try:
-            try:
-                yield connection
-            except GeneratorExit as error:
-                # A loop has left a generator early, and the transactions in its body have joined this one.
-                if not scope.savepoints:
-                    raise
-                closed = error
+            with ForkBoundary():
+                try:
+                    yield connection
+                except GeneratorExit as error:
+                    closed = error
+            # A loop that leaves a generator early keeps the transactions of its body, which joined this one.
+            if closed and not scope.savepoints:
+                raise closed
 
             _require_running_attempt()
             for hook in scope.before_commit:
@@ -158,7 +160,7 @@ def _require_running_attempt() -> None:
 def _savepoint(scope: Scope) -> Iterator[None]:
     scope.savepoints += 1
     try:
-        with scope.database._savepoint(scope.connection, f"hub_nested_{scope.savepoints}"):
+        with scope.database._savepoint(scope.connection, f"hub_nested_{scope.savepoints}"), ForkBoundary():
             yield
     except Exception as error:
         if not _is_deliberate_rollback(error):

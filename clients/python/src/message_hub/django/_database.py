@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
@@ -10,6 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .._adapter import DatabaseAdapter, refuse_transaction_end
 from .._batches import Outbox
+from .._cursors import Cursors
 from .._outgoing import NO_TRANSACTION
 from .._schema import require_supported
 from .._scope import NOT_COMMITTED
@@ -28,7 +30,12 @@ class DjangoDatabase(DatabaseAdapter[BaseDatabaseWrapper]):
     def begin(self) -> Iterator[BaseDatabaseWrapper]:
         connection = connections[self._using]
         require_supported(connection.vendor)
-        with transaction.atomic(self._using), connection.execute_wrapper(_guard):
+        cursors = Cursors()
+        with (
+            transaction.atomic(self._using),
+            connection.execute_wrapper(partial(_guard, cursors)),
+            cursors.closing_on_error(),
+        ):
             yield connection
 
     @contextmanager
@@ -65,8 +72,11 @@ def execute_in_atomic(connection: Any, sql: str, parameters: Sequence[Any]) -> S
         return list(cursor.fetchall()) if cursor.description else []
 
 
-def _guard(execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]) -> Any:
+def _guard(
+    cursors: Cursors, execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]
+) -> Any:
     refuse_transaction_end(sql)
+    cursors.add(context["cursor"].cursor)
 
     # After an error that makes SQLite roll back, each statement would commit by itself.
     connection = context["connection"]

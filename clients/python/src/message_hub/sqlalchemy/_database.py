@@ -11,6 +11,8 @@ from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, SessionTransaction, sessionmaker
 
 from .._adapter import DatabaseAdapter, refuse_transaction_end
+from .._cursors import Cursors
+from .._exits import ForkBoundary
 from .._outcome import require_done
 from .._schema import require_supported
 from .._scope import NOT_COMMITTED
@@ -84,7 +86,7 @@ class SessionAdapter(DatabaseAdapter[SessionT]):
             # A handler may switch to the schema of a tenant, but its record must stay in one table.
             session.info[_SCHEMA] = schema_of(connection)
 
-            guards.enter_context(_refusing_statements_that_end(connection))
+            guards.enter_context(_watching_statements(connection))
             for target in (session, transaction, connection):
                 guards.enter_context(_replacing(target, "commit", session.flush))
             with _failing_after_rollback(session, transaction):
@@ -107,7 +109,8 @@ class SessionAdapter(DatabaseAdapter[SessionT]):
     def _call(self, function: Callable[[T, SessionT], object], argument: T, connection: SessionT) -> object:
         session = sync_session(connection)
         with refusing_outside_writes(session):
-            result = function(argument, connection)
+            with ForkBoundary():
+                result = function(argument, connection)
             require_done(result)
             # A new object in the reply gets its id here.
             session.flush()
@@ -138,13 +141,18 @@ def _begin_in_driver(connection: Connection) -> None:
 
 
 @contextmanager
-def _refusing_statements_that_end(connection: Connection) -> Iterator[None]:
-    def check(_connection: object, _cursor: object, statement: str, *_: object) -> None:
+def _watching_statements(connection: Connection) -> Iterator[None]:
+    """Refuses those that end the transaction, and closes the cursors of the others if the block fails."""
+    cursors = Cursors()
+
+    def check(_connection: object, cursor: object, statement: str, *_: object) -> None:
         refuse_transaction_end(statement)
+        cursors.add(cursor)
 
     event.listen(connection, "before_cursor_execute", check)
     try:
-        yield
+        with cursors.closing_on_error():
+            yield
     finally:
         event.remove(connection, "before_cursor_execute", check)
 

@@ -1,10 +1,10 @@
-import asyncio
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.utils.module_loading import import_string
 
 from message_hub import AsyncHub, HubError, Receiver
+from message_hub._exits import run_consumer
 
 
 class Command(BaseCommand):
@@ -25,7 +25,7 @@ class Command(BaseCommand):
         try:
             hub = receiver._require_hub()
             if isinstance(hub, AsyncHub):
-                asyncio.run(hub.consume(receiver, **settings))
+                run_consumer(hub.consume(receiver, **settings))
             else:
                 hub.consume(receiver, **settings)
         except (HubError, ValueError) as error:
