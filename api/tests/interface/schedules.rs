@@ -101,6 +101,8 @@ async fn a_loss_of_writes_names_the_schedules_that_last_ran_in_its_span() {
     let fakes = &harness.fakes;
     let run = async |name: &str| {
         fakes.clock.0.fetch_add(1_000, std::sync::atomic::Ordering::SeqCst);
+        fakes.control.set_clock(fakes.clock.now());
+
         let path = format!("/api/v1/schedules/{name}");
         harness.call(Call::put(&path).admin().json(&definition())).await.expect(201);
         harness.call(Call::post(&format!("{path}/run")).admin()).await.expect(202);
@@ -109,7 +111,6 @@ async fn a_loss_of_writes_names_the_schedules_that_last_ran_in_its_span() {
     run("nightly").await;
 
     let [lost, marker] = [1, 2].map(|sequence| Marker { writer: Uuid::nil(), sequence });
-    fakes.control.set_clock(fakes.clock.now());
     for command in [
         DatabaseCommand::Marked { previous: None, marker: lost },
         DatabaseCommand::Rewound { lost, marker, since: fakes.clock.now() },

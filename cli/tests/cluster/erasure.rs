@@ -24,7 +24,8 @@ fn message(delay_seconds: u32) -> Value {
 async fn an_erasure_by_filter_exits_with_6_while_a_message_keeps_its_content() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let mut node = single_node(SystemTimeSource, folder.path(), &http, &Receiver::start().await?).await?;
+    let receiver = Receiver::start().await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
     let content = async |id| anyhow::Ok(user.run(&format!("messages get {id}")).await?.1["content"].take());
     let erase = "messages erase --correlation-id customer-42 --yes";
@@ -50,7 +51,8 @@ async fn an_erasure_by_filter_exits_with_6_while_a_message_keeps_its_content() -
 async fn one_message_or_saga_is_erased_by_its_id() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let mut node = single_node(SystemTimeSource, folder.path(), &http, &Receiver::start().await?).await?;
+    let receiver = Receiver::start().await?;
+    let mut node = single_node(SystemTimeSource, folder.path(), &http, &receiver).await?;
     let user = User { home: folder.path(), url: &node.url };
 
     let id = http.send_and_await_delivery(&node.url, "target", 1).await?;
