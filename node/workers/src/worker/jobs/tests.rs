@@ -125,7 +125,7 @@ impl MessageStore for FakeStore {
         self.step().await;
         let records = self.records.lock();
         let found = records.values().rev().filter(|record| {
-            filter.status == Some(record.status)
+            filter.status.is_none_or(|status| status == record.status)
                 && filter.target.as_ref().is_none_or(|target| *target == record.message.target)
                 && after.is_none_or(|after| record.message.id < after.0)
         });
