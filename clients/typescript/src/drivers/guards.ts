@@ -13,9 +13,6 @@ const FINAL_COMMIT =
   /(?:^\s*(?:\/\*[^*]*\*\/\s*)?(?:COMMIT|END)|(;)\s*COMMIT)(?:\s+(?:WORK|TRANSACTION))?[\s;]*$/i;
 const FINAL_ROLLBACK = /(^|;)\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?[\s;]*$/i;
 const CHAINED_ROLLBACK = /^\s*(ROLLBACK|ABORT)(\s+(WORK|TRANSACTION))?(\s+AND\s+CHAIN|\s*;)/i;
-const QUOTED_OR_COMMENT = /'[^']*'|"[^"]*"|--.*|\/\*[^]*?\*\//g;
-/** At the start of a statement, or in or after a WITH clause. */
-const WRITE = /^\s*(REPLACE|TRUNCATE|CALL)\b|(^|[;()])\s*(INSERT|UPDATE|DELETE|MERGE)\s/i;
 
 export type GuardScope = Omit<TransactionScope<unknown>, "nest">;
 
@@ -34,10 +31,6 @@ export function withinTransaction(sql: string): string {
   if (CHAINED_ROLLBACK.test(sql)) return "ROLLBACK";
 
   return sql.replace(FINAL_COMMIT, "$1 SAVEPOINT hub_commit");
-}
-
-export function isWrite(sql: string): boolean {
-  return WRITE.test(sql.replace(QUOTED_OR_COMMENT, " "));
 }
 
 /** For an unknown ORM, in which any member may lead to a statement. */

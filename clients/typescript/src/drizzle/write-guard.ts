@@ -1,12 +1,15 @@
 /** Refuses writes that bypass a transaction. The logger is Drizzle's only public hook before each statement. */
 
 import type { DatabaseAdapter } from "../adapter.js";
-import { isWrite } from "../drivers/guards.js";
 import { Scope } from "../scope.js";
 
 export interface QueryLogger {
   logQuery(sql: string, parameters: unknown[]): void;
 }
+
+const QUOTED_OR_COMMENT = /'[^']*'|"[^"]*"|--.*|\/\*[^]*?\*\//g;
+/** At the start of a statement, or in or after a WITH clause. */
+const WRITE = /^\s*(REPLACE|TRUNCATE|CALL)\b|(^|[;()])\s*(INSERT|UPDATE|DELETE|MERGE)\s/i;
 
 /** Pass it to `drizzle` as `logger`. It passes each statement on to your own logger, if you have one. */
 export class WriteGuard implements QueryLogger {
@@ -17,7 +20,7 @@ export class WriteGuard implements QueryLogger {
 
   logQuery(sql: string, parameters: unknown[]): void {
     const isInTransaction = this.adapters.some((adapter) => Scope.isOpenAroundCaller(adapter));
-    if (isInTransaction && isWrite(sql))
+    if (isInTransaction && WRITE.test(sql.replace(QUOTED_OR_COMMENT, " ")))
       throw new Error(
         "this write would commit by itself, so a retry would repeat it: write through `tx`, or in database.transaction",
       );
