@@ -9,7 +9,7 @@ mod progress;
 mod rows;
 
 pub use progress::{CopyProgress, Origin, SourceTotals};
-pub(crate) use rows::{ArchivedRow, Batch, CumulativeTotals, DeliveryState, StoredKey, StoredMessage};
+pub(crate) use rows::{Batch, CumulativeTotals, DeliveryState, StoredKey, StoredMessage};
 
 use crate::postgres::{Import, ImportError};
 use crate::sqlite::{DbError, Export};

@@ -52,13 +52,6 @@ pub(crate) struct Batch {
     pub(crate) attempts: Vec<(MessageId, Attempt)>,
 }
 
-/// A row of the archive of transactions, encoded as in the log. A transaction may have two.
-pub(crate) struct ArchivedRow {
-    pub(crate) id: Uuid,
-    pub(crate) ended_at: Timestamp,
-    pub(crate) record: Vec<u8>,
-}
-
 /// A caller's idempotency key.
 pub(crate) struct StoredKey {
     pub(crate) caller: String,

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use futures::TryStreamExt;
 use hub_core::audit;
+use hub_core::control::ArchiveRow;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Transition};
 use hub_core::port::AppliedMark;
@@ -26,7 +27,7 @@ use super::table::messages::{self, read_message, readable_id};
 use super::table::{self, archive, attempts, held, release_places};
 use super::{column, database, repair};
 use crate::copy::{
-    ArchivedRow, Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
+    Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
 };
 
 /// Maximum number of messages, and approximate maximum of bytes, in one batch. A batch always has room for one
@@ -300,7 +301,7 @@ impl Export {
     }
 
     /// Rows of the archive after the one with this id.
-    pub(crate) async fn archived(&mut self, after: Option<Uuid>) -> Result<Vec<ArchivedRow>, DbError> {
+    pub(crate) async fn archived(&mut self, after: Option<Uuid>) -> Result<Vec<ArchiveRow>, DbError> {
         let after = after.map(|id| id.as_bytes().to_vec());
         let rows = sqlx::query(ARCHIVED_AFTER.as_str())
             .bind(after)

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use hub_core::audit::Record;
+use hub_core::control::ArchiveRow;
 use hub_core::message::Status;
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
@@ -11,9 +12,7 @@ use sqlx::{AssertSqlSafe, Postgres, Row};
 use uuid::Uuid;
 
 use super::{BATCH_TIMEOUT, Import, ImportError, LONG_OPERATION_TIMEOUT, statements};
-use crate::copy::{
-    ArchivedRow, Batch, CopyProgress, CumulativeTotals, SourceTotals, StoredKey, StoredMessage,
-};
+use crate::copy::{Batch, CopyProgress, CumulativeTotals, SourceTotals, StoredKey, StoredMessage};
 use crate::postgres::error::{PgError, execute_command, with_deadline};
 use crate::postgres::text::Charset;
 use crate::postgres::{archive, audit, session};
@@ -103,7 +102,7 @@ impl Import {
     }
 
     /// Writes ended transactions. Existing rows stay.
-    pub(crate) async fn write_archived(&mut self, ended: &[ArchivedRow]) -> Result<(), ImportError> {
+    pub(crate) async fn write_archived(&mut self, ended: &[ArchiveRow]) -> Result<(), ImportError> {
         let deadline = self.clock.instant() + BATCH_TIMEOUT;
         let written = archive::insert(
             ended.iter().map(|one| one.id).collect(),

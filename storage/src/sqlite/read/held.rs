@@ -10,7 +10,6 @@ use hub_core::transaction::TransactionId;
 use uuid::Uuid;
 
 use super::Reader;
-use crate::copy::ArchivedRow;
 use crate::sqlite::column;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::{archive, held};
@@ -73,9 +72,7 @@ impl Reader {
         let query = sqlx::query(LIST_ARCHIVE.as_str()).bind(from.as_bytes().to_vec()).bind(limit);
         let rows = query.fetch_all(&self.up_to_date_pool().await?).await;
 
-        let rows = rows.map_err(DbError::sql("reading the archive"))?;
-        let convert = |ArchivedRow { id, ended_at, record }| ArchiveRow { id, ended_at, record };
-        rows.iter().map(|row| archive::read(row).map(convert)).collect()
+        rows.map_err(DbError::sql("reading the archive"))?.iter().map(archive::read).collect()
     }
 
     /// How many rows of the archive belong to the first `limit` transactions that ended before that time, and whether there may

@@ -2,11 +2,11 @@
 
 use std::sync::LazyLock;
 
+use hub_core::control::ArchiveRow;
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
 use super::select_list;
-use crate::copy::ArchivedRow;
 use crate::sqlite::bulk::{BulkStatement, Query};
 use crate::sqlite::column;
 use crate::sqlite::command::ArchiveEntry;
@@ -20,8 +20,8 @@ pub(in crate::sqlite) fn select_all() -> String {
     select_list("a", COLUMNS)
 }
 
-pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<ArchivedRow, DbError> {
-    Ok(ArchivedRow {
+pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<ArchiveRow, DbError> {
+    Ok(ArchiveRow {
         id: column::uuid(row, "id")?,
         ended_at: column::time(row, "ended_at")?,
         record: column::get(row, "record")?,
