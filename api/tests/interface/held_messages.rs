@@ -191,15 +191,20 @@ async fn a_repeat_gets_its_first_answer_however_long_the_transaction_is_over() {
     assert_eq!(stored(&rig)[2..], [dropped(), dropped()]);
 }
 
+async fn transaction_with_two_messages(rig: &Harness) -> (Value, Vec<String>) {
+    let id = post(rig, ALL, json!({})).await.expect(201).json()["id"].clone();
+    let mut messages = Vec::new();
+    for content in [1, 2] {
+        let sent = post(rig, SEND, message_in(&id, content)).await.expect(202).json();
+        messages.push(sent["id"].as_str().unwrap().to_owned());
+    }
+    (id, messages)
+}
+
 #[tokio::test]
 async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowhere() {
     let rig = harness().await;
-    let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].clone();
-    let mut messages = Vec::new();
-    for content in [1, 2] {
-        let sent = post(&rig, SEND, message_in(&id, content)).await.expect(202).json();
-        messages.push(sent["id"].as_str().unwrap().to_owned());
-    }
+    let (id, messages) = transaction_with_two_messages(&rig).await;
     let confirm = || Call::post(&format!("{SEND}/{}/confirm", messages[0]));
     let discard = || Call::post(&format!("{SEND}/{}/discard", messages[1]));
     rig.call(confirm().admin()).await.expect(409).rejected(code::MESSAGE_CONFLICT);
@@ -230,12 +235,7 @@ async fn unknown_transactions_finding(harness: &Harness) -> Option<Value> {
 #[tokio::test]
 async fn the_overview_names_messages_whose_transaction_is_known_nowhere_until_each_is_decided() {
     let rig = harness().await;
-    let id = post(&rig, ALL, json!({})).await.expect(201).json()["id"].clone();
-    let mut messages = Vec::new();
-    for content in [1, 2] {
-        let sent = post(&rig, SEND, message_in(&id, content)).await.expect(202).json();
-        messages.push(sent["id"].as_str().unwrap().to_owned());
-    }
+    let (id, messages) = transaction_with_two_messages(&rig).await;
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(202);
     drive(&rig, DriverStep::Settled(id_of(&id)));
 

@@ -35,7 +35,7 @@ pub(super) struct Erase {
 }
 
 #[derive(Deserialize)]
-struct Report {
+struct ErasureReport {
     erased: Vec<MessageId>,
     saga_id: Option<String>,
     skipped: Vec<SkippedMessage>,
@@ -72,7 +72,7 @@ pub(crate) async fn erase_one(
     reason: Option<String>,
 ) -> Result<(), Failure> {
     let response = client.send(Call::delete(format!("{path}/content")).reason(reason)).await?;
-    let Report { erased, saga_id, skipped } = response.json()?;
+    let ErasureReport { erased, saga_id, skipped } = response.json()?;
 
     if output.is_table() {
         let saga = saga_id.map(|id| format!("the saga {id} and ")).unwrap_or_default();

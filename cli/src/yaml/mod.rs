@@ -29,7 +29,7 @@ pub(crate) fn parse<T: DeserializeOwned + Serialize>(
     text: &str,
     is_secret: fn(&[&str]) -> bool,
 ) -> Result<Parsed<Vec<T>>, String> {
-    let scan::Findings { unusual_numbers, mut warnings } = scan::scan(text, is_secret)?;
+    let scan::ScanResult { unusual_numbers, mut warnings } = scan::scan(text, is_secret)?;
     let documents: Vec<T> = deserialize(text)?;
 
     // Only the parser knows which of these end up as numbers, and where their aliases go. So it reads them again, in quotes.

@@ -26,7 +26,7 @@ const STANDARD_TAGS: &[&str] = &[
 ];
 
 #[derive(Default)]
-pub(super) struct Findings {
+pub(super) struct ScanResult {
     /// The bytes of each value that may be a number which JSON spells differently.
     pub(super) unusual_numbers: Vec<Range<usize>>,
     pub(super) warnings: Vec<String>,
@@ -36,17 +36,17 @@ pub(super) struct Findings {
 enum Parent<'a> {
     Sequence,
     /// With the key whose value comes next, if it has been read.
-    Mapping(Option<Key<'a>>),
+    Mapping(Option<MappingKey<'a>>),
 }
 
-struct Key<'a> {
+struct MappingKey<'a> {
     name: Cow<'a, str>,
     span: Span,
 }
 
 /// Refuses a tag that the parser would drop. Stops at a syntax error, which the parser reports.
-pub(super) fn scan(text: &str, is_secret: fn(&[&str]) -> bool) -> Result<Findings, String> {
-    let mut findings = Findings::default();
+pub(super) fn scan(text: &str, is_secret: fn(&[&str]) -> bool) -> Result<ScanResult, String> {
+    let mut findings = ScanResult::default();
     let mut parents = Vec::new();
 
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
@@ -87,7 +87,7 @@ pub(super) fn scan(text: &str, is_secret: fn(&[&str]) -> bool) -> Result<Finding
     Ok(findings)
 }
 
-impl Findings {
+impl ScanResult {
     fn check_variable(&mut self, value: &str, span: Span) {
         if has_variable(value) {
             let line = span.start.line();
@@ -121,7 +121,7 @@ impl Findings {
 /// In a mapping, keys and values take turns.
 fn end_node<'a>(parents: &mut [Parent<'a>], name: Cow<'a, str>, span: Span) {
     if let Some(Parent::Mapping(key)) = parents.last_mut() {
-        *key = key.is_none().then_some(Key { name, span });
+        *key = key.is_none().then_some(MappingKey { name, span });
     }
 }
 

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::context::NodeContext;
 use crate::telemetry::disk_space;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_ERROR_BACKOFF: Duration = Duration::from_secs(600);
 
 type CompactionError = Box<dyn Error + Send + Sync>;
@@ -54,7 +54,7 @@ impl CompactionWorker {
     async fn update_gauge(&self) {
         loop {
             self.pending.set(self.waiting_time().await.unwrap_or_default().as_secs_f64());
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -63,12 +63,12 @@ impl CompactionWorker {
         let delay = self.context.config.raft.log_age / 2;
         let backoff = (delay / 5).min(MAX_ERROR_BACKOFF);
 
-        let mut pause = INTERVAL;
+        let mut pause = POLL_INTERVAL;
         while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
             let is_due = self.waiting_time().await.is_some_and(|waited| waited >= delay);
             let failure = if is_due { self.compact(stop).await.err() } else { None };
 
-            pause = if failure.is_some() { backoff } else { INTERVAL };
+            pause = if failure.is_some() { backoff } else { POLL_INTERVAL };
             self.check.set(failure.map(|error| {
                 let error = chain(&*error);
                 tracing::warn!(%error, "cannot compact the message database; trying again");
@@ -103,7 +103,7 @@ impl CompactionWorker {
 
         let disk_runs_low = async {
             while self.store.headroom() == DiskHeadroom::Enough {
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {

@@ -55,17 +55,16 @@ impl OriginalMessage {
     ) -> Result<(), Problem> {
         let hub = admission.hub;
         let (Self::Resent(id) | Self::Replaced(id)) = self;
-        let is_erased = found.as_ref().is_some_and(|record| record.message.erased_at().is_some());
-        let Some(record) = found.filter(|_| !is_erased) else {
+        let Some(record) = found else {
             // The key of an earlier request can outlive the original.
-            let problem = if is_erased {
-                Problem::new(code::MESSAGE_CONFLICT, ResendError::Erased.to_string())
-            } else {
-                no_message()
-            };
-            return reject_unless_repeat(admission, message, problem.message_id(id)).await;
+            return reject_unless_repeat(admission, message, no_message().message_id(id)).await;
         };
         let original = &record.message;
+
+        if original.erased_at().is_some() {
+            let rejection = Problem::new(code::MESSAGE_CONFLICT, ResendError::Erased.to_string());
+            return reject_unless_repeat(admission, message, rejection.message_id(id)).await;
+        }
 
         check_successor(original, message)?;
         if let Some(mismatch) =
