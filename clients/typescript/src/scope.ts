@@ -51,7 +51,8 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   #state: "open" | "done" | "committed" | "failed" = "open";
   #failedAt: number | undefined;
   #statements = 0;
-  #hasImplicitJoin = false;
+  /** For the work that has joined without naming this scope. */
+  readonly #rollbackWarnings = new Set<string>();
 
   private constructor(
     readonly adapter: Adapter<Connection>,
@@ -202,13 +203,13 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   /** `nest` for a call from `toJoin`. The work may have awaited it for someone else, which nothing shows. */
   async nestImplicitly<T>(work: Work<Connection, T>): Promise<T> {
     const value = await this.nest(work);
-    this.#noteImplicitJoin();
+    this.warnOnRollback(UNDONE);
     return value;
   }
 
-  #noteImplicitJoin(): void {
-    this.#hasImplicitJoin = true;
-    if (this.parent) this.parent.#noteImplicitJoin();
+  warnOnRollback(text: string): void {
+    this.#rollbackWarnings.add(text);
+    this.parent?.warnOnRollback(text);
   }
 
   async #savepoint<T>(work: Work<Connection, T>): Promise<T> {
@@ -276,7 +277,7 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
   #fail(): void {
     this.#state = "failed";
     this.#failedAt = performance.now();
-    if (this.#hasImplicitJoin) this.#warn(UNDONE);
+    for (const text of this.#rollbackWarnings) this.#warn(text);
   }
 
   #warn(text: string): void {

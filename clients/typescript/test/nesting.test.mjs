@@ -30,7 +30,7 @@ function advanceClock(t) {
   t.mock.method(performance, "now", () => now() + 6000);
 }
 
-// Each of these two warnings appears once in a process, so their tests come first.
+// Each of these three warnings appears once in a process, so their tests come first.
 test("a rollback warns if it undoes a call that has not named its transaction", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const { database, write } = setUp();
@@ -43,6 +43,27 @@ test("a rollback warns if it undoes a call that has not named its transaction", 
 
   await assert.rejects(database.transaction(() => write("unnamed").then(fail)));
   assert.match(warn.mock.calls[0]?.arguments[0], /has undone.*within: null/);
+});
+
+test("a rollback warns if it undoes a write through the bare connection of SQLite", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const { connection, database, effects } = setUp();
+  const sql = "INSERT INTO effects VALUES ('a')";
+  const failAfter = (work) =>
+    assert.rejects(
+      database.transaction((db) => {
+        work(db);
+        throw new Error();
+      }),
+    );
+
+  await database.transaction(() => void connection.exec(sql));
+  await failAfter((db) => db.exec(sql));
+  await failAfter(effects);
+  assert.equal(warn.mock.callCount(), 0);
+
+  await failAfter(() => connection.exec(sql));
+  assert.match(warn.mock.calls[0]?.arguments[0], /has undone a write.*within: null/);
 });
 
 test("a timer that commits long after the rollback of its transaction warns", async (t) => {

@@ -7,15 +7,25 @@ import { schemaSql } from "../tables.js";
 import { settledWithin, sleep } from "../timers.js";
 import { intercept, withinTransaction, type GuardScope, type Method, type Wrapper } from "./guards.js";
 import { isRead } from "./sqlite-reads.js";
+import {
+  checkFirstStep,
+  guardUnknownStatements,
+  markKnown,
+  type StatementCall,
+  type StatementGuard,
+} from "./sqlite-statements.js";
 
 /** The iterator that holds up a rollback may itself be waiting for the next transaction. */
 const MAX_ROLLBACK_WAIT_MS = 5000;
 const RETRY_MS = 10;
+const READ_ONLY = "readonly database";
 const ENDED = "the transaction has ended, or has not begun";
 const OUTSIDER =
   "this write would become part of another caller's transaction, and be rolled back with it: run it in database.transaction";
 const LEFTOVER =
   "the transaction that started this code has ended, so a retry would repeat this write. If it is independent, run it in database.transaction with { within: null }";
+const UNDONE =
+  "a rollback has undone a write that did not use the transaction's `db`. If that was another caller's job, it is lost: run such jobs in database.transaction with { within: null }, and write your own through `db`";
 
 export interface SQLiteConnection {
   /** `node:sqlite` calls it `isTransaction`. */
@@ -42,16 +52,23 @@ export class SQLiteDatabase<Connection extends SQLiteConnection> extends Databas
 }
 
 /** Runs one transaction at a time on a connection that the application uses, too. */
-class SQLiteAdapter<Connection extends SQLiteConnection> implements DatabaseAdapter<Connection> {
+class SQLiteAdapter<Connection extends SQLiteConnection>
+  implements DatabaseAdapter<Connection>, StatementGuard
+{
   readonly dialect = "sqlite";
   readonly query = querySQLite;
   /** A view of the connection that refuses nothing. */
   readonly #unrestricted: Connection;
+  /** The unknown statements that only read, or belong to another connection. */
+  readonly #harmless = new WeakSet<object>();
+  /** Those whose last call has failed, because it would have written. */
+  readonly #refused = new WeakSet<object>();
   #transaction: Transaction | undefined;
 
-  constructor(connection: Connection) {
+  constructor(private readonly connection: Connection) {
     this.#unrestricted = originalView(connection);
     this.#restrict(connection);
+    guardUnknownStatements(this.#unrestricted.prepare("SELECT 1"), this);
   }
 
   async transaction<T>(work: (raw: Connection) => Promise<T>): Promise<T> {
@@ -89,6 +106,65 @@ class SQLiteAdapter<Connection extends SQLiteConnection> implements DatabaseAdap
         });
       },
     });
+  }
+
+  runUnknown(call: StatementCall, run: () => unknown): unknown {
+    if (this.#harmless.has(call.statement)) return run();
+
+    let transaction: Transaction | undefined;
+    try {
+      transaction = this.#admit();
+    } catch (refusal) {
+      return this.#runUnlessWrite(call, run, refusal);
+    }
+
+    if (this.#refused.delete(call.statement) && call.method === "get") this.#rebind(call);
+    if (call.method === "run") Scope.aroundCaller(this)?.warnOnRollback(UNDONE);
+    return transaction ? transaction.run(run) : run();
+  }
+
+  #runUnlessWrite({ statement, method }: StatementCall, run: () => unknown, refusal: unknown): unknown {
+    // Only better-sqlite3 shows the connection of a statement. For the others, SQLite itself must tell.
+    const { database, source } = statement as { database?: object; source?: string };
+    if (database && source) {
+      if (database === this.connection && !isRead(source)) throw refusal;
+      return run();
+    }
+
+    try {
+      const result = this.#readOnly(run);
+      // The pragma makes SQLite prepare all statements again, so it is not repeated for this one.
+      if (method !== "iterate") this.#harmless.add(statement);
+      return result;
+    } catch (error) {
+      if (!String(error).includes(READ_ONLY)) throw error;
+      this.#refused.add(statement);
+      throw refusal;
+    }
+  }
+
+  /** After an error, libsql's `get` keeps the values of the failed call. Its `run` replaces them. */
+  #rebind({ statement, args }: StatementCall): void {
+    try {
+      this.#readOnly(() => (statement as { run: Method }).run(...args));
+    } catch (error) {
+      if (!String(error).includes(READ_ONLY)) throw error;
+    }
+  }
+
+  #readOnly(run: () => unknown): unknown {
+    try {
+      this.#unrestricted.exec("PRAGMA query_only = ON");
+    } catch {
+      // The connection is closed, so nothing can write to it.
+      return run();
+    }
+
+    try {
+      return run();
+    } finally {
+      this.#unrestricted.exec("PRAGMA query_only = OFF");
+    }
   }
 
   /** Changes the application's own object. */
@@ -146,8 +222,15 @@ class SQLiteAdapter<Connection extends SQLiteConnection> implements DatabaseAdap
     });
   }
 
-  /** The caller's transaction, if it has one. Throws if the write would end up anywhere else. */
+  /** A write that the transaction has started may be another caller's job, which nothing shows. */
   #admitWrite(): Transaction | undefined {
+    const transaction = this.#admit();
+    Scope.aroundCaller(this)?.warnOnRollback(UNDONE);
+    return transaction;
+  }
+
+  /** The caller's transaction, if it has one. Throws if a write would end up anywhere else. */
+  #admit(): Transaction | undefined {
     const scope = Scope.aroundCaller(this);
     if (scope && !scope.isOpen) throw new Error(LEFTOVER);
     if (scope) return this.#use(scope);
@@ -246,23 +329,11 @@ function originalView<Connection extends SQLiteConnection>(connection: Connectio
       const result = exec.apply(connection, args);
       return result === connection ? view : result;
     },
-    prepare: (_, ...args) => prepare.apply(connection, args),
+    prepare: (_, ...args) => markKnown(prepare.apply(connection, args)),
     // That of libsql calls `this.prepare`.
     pragma: (_, ...args) => pragma?.apply(view, args),
   });
   return view;
-}
-
-/** A statement with RETURNING does all of its writing when its first row is read. */
-function checkFirstStep(rows: Rows, checked: Wrapper): Rows {
-  let hasBegun = false;
-  return intercept(rows, {
-    next(next) {
-      const step = hasBegun ? next() : checked(next);
-      hasBegun = true;
-      return step;
-    },
-  });
 }
 
 export function querySQLite(connection: SQLiteConnection, sql: string, values: SqlValue[]): unknown[] {
