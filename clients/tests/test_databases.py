@@ -12,7 +12,7 @@ import pytest
 from standardwebhooks import Webhook
 
 from message_hub import ReplyError, RolledBackError
-from support import SECRET, effects, http, record_delivery, service, unique_name, until
+from support import SECRET, effects, http, pull_service, record_delivery, service, unique_name, until
 
 
 @pytest.fixture(params=["python:asgi", "node:express"])
@@ -72,6 +72,30 @@ def test_recover_follows_decisions_and_prune_keeps_undecided_branches(hub, start
         db.execute("UPDATE hub_branch SET updated_at = '2020-01-01' WHERE state = 'aborted'")
         hub.request(target.name, "prune", None)
     assert {row[0] for row in db.execute("SELECT tx_id FROM hub_branch")} == {committed, undecided, unknown}
+
+
+def test_prune_deletes_the_steps_of_a_saga_only_if_the_hub_says_that_it_has_ended(server, hub, start, db):
+    worker = pull_service(server).service
+    step = {"name": "pay", "target_service": worker, "action": {"message_type": "pay", "content": None}}
+    running, aborted = hub.start_saga([step]), hub.start_saga([step])
+    hub.call("POST", f"/sagas/{aborted}/abort")
+    assert hub.wait_for_saga(aborted)["status"] == "compensated"
+
+    def sagas():
+        return {saga for (saga,) in db.execute("SELECT saga_id FROM hub_saga_step")}
+
+    with start() as target:
+        for saga in (running, aborted):
+            db.execute(
+                "INSERT INTO hub_saga_step (updated_at, saga_id, step, state)"
+                f" VALUES ('2020-01-01', '{saga}', 'pay', 'done')"
+            )
+        hub.request(target.name, "prune", None)
+        assert sagas() == {running, aborted}
+        target.expect("keeps the old steps")
+
+        hub.request(target.name, "prune-with-hub", None)
+        assert sagas() == {running}
 
 
 def test_once_takes_effect_once_across_replicas_and_not_after_a_failure(server, start, db):

@@ -4,7 +4,7 @@ import asyncio
 import sqlite3
 import uuid
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from contextvars import copy_context
 
 import psycopg
@@ -192,26 +192,53 @@ def test_outgoing_is_refused_after_the_commit_of_a_connection(driver, database_u
             outgoing(own).send("mail", "late", None)
 
 
-def test_once_for_another_message_does_not_join_the_handler_that_runs_it(driver):
+@on_both
+@pytest.mark.parametrize("runner", ["handler", "worker"])
+def test_once_for_another_message_does_not_join_the_transaction_that_runs_it(driver, database_url, runner):
     receiver, queued, result = Receiver(), Future(), Future()
 
-    @receiver.on("a")
-    @driver.once
-    def drain(message, db):
+    def drain(*_):
         try:
             result.set_result(driver.once(lambda *_: None)(queued.result()))
         except RuntimeError as error:
             result.set_exception(error)
         raise KeyError
 
+    def work():
+        with driver.transaction():
+            drain()
+
     @receiver.on("b")
     def enqueue(message):
         queued.set_result(message)
         return result.result()
 
-    with ThreadPoolExecutor() as threads, pytest.raises(RuntimeError, match="another message"):
-        threads.submit(deliver, receiver, "a", None)
-        deliver(receiver, "b", None)
+    receiver.on("a")(driver.once(drain))
+    is_sqlite = isinstance(driver, SQLiteDatabase)
+    refusal = pytest.raises(RuntimeError, match="another message") if is_sqlite else nullcontext()
+    with ThreadPoolExecutor() as threads, refusal:
+        threads.submit(work if runner == "worker" else lambda: deliver(receiver, "a", None))
+        deliver(receiver, "b", None, id="b")
+
+    assert query(database_url, "SELECT message_id FROM hub_inbox") == ([] if is_sqlite else ["b"])
+
+
+def test_a_rollback_warns_if_it_undoes_a_nested_transaction(driver, caplog):
+    def nest(error=None):
+        with driver.transaction():
+            if error:
+                raise error
+
+    with driver.transaction():
+        nest()
+    with suppress(KeyError), driver.transaction():
+        nest(KeyError)
+    assert "has undone" not in caplog.text
+
+    with driver.transaction(), suppress(KeyError), driver.transaction():
+        nest()
+        raise KeyError
+    assert "has undone" in caplog.text
 
 
 @on_postgres

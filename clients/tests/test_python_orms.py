@@ -4,6 +4,7 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from contextvars import Context
 
 import pytest
 from django.db import transaction
@@ -15,6 +16,7 @@ from werkzeug.serving import make_server
 
 from message_hub import AsyncHub, Message, Participant, Receiver, Reject, SagaContext, _outgoing, outgoing
 from message_hub._attempt import AbortedError
+from message_hub.django import DjangoDatabase
 from message_hub.sqlalchemy import SQLAlchemyDatabase
 from message_hub.testing import AsyncHubServer
 from orms import ORMS, AsyncAlchemy, Django, Effect, SyncAlchemy, in_loop, on_both, on_postgres, query
@@ -412,3 +414,18 @@ def test_another_session_in_a_handler_may_only_read(orm):
     with pytest.raises(RuntimeError, match="outside the handler's transaction"):
         orm.deliver(handle, "write")
     assert orm.effects() == []
+
+
+@only(Django)
+def test_a_job_with_the_context_of_another_caller_cannot_share_the_atomic_block_of_a_handler(orm):
+    def job(name):
+        with DjangoDatabase(orm.alias).transaction() as connection:
+            orm.add(connection, name)
+
+    def drain(message, connection):
+        job("own")
+        with pytest.raises(RuntimeError, match="another caller"):
+            Context().run(job, "other")
+
+    orm.deliver(drain)
+    assert orm.effects() == ["own"]

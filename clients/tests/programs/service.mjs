@@ -72,6 +72,7 @@ receiver.on("error", () => new Error());
 receiver.on("reject", () => new Reject("no thanks"));
 receiver.on("recover", async () => (await participant.recover(hub)).map((branch) => branch.transactionId));
 receiver.on("prune", () => database.prune());
+receiver.on("prune-with-hub", () => database.prune({ hub, olderThanDays: 0 }));
 receiver.on("echo", async ({ content }) => content);
 
 receiver.on("fail-once", ({ attempt, content }) => {

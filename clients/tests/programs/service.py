@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from copy import copy
 from dataclasses import asdict
+from datetime import timedelta
 from functools import cache
 from pathlib import Path
 
@@ -74,6 +75,7 @@ receiver.on("error")(lambda message: OSError())
 receiver.on("reject")(lambda message: Reject("no thanks"))
 receiver.on("recover")(lambda message: [branch.transaction_id for branch in participant.recover(hub)])
 receiver.on("prune")(lambda message: database.prune())
+receiver.on("prune-with-hub")(lambda message: database.prune(timedelta(0), hub=hub))
 
 
 @receiver.on("echo")

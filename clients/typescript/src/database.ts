@@ -12,14 +12,16 @@ import type { Handler, Message } from "./message.js";
 import { Mutex } from "./mutex.js";
 import { runOnce } from "./once.js";
 import type { Participant } from "./participant.js";
+import { Pruner, RETENTION_DAYS } from "./pruning.js";
 import { runStep } from "./saga-steps.js";
 import { Scope, type Hook } from "./scope.js";
 import { DAY_MS } from "./timers.js";
 import { validateInside, validating } from "./validation.js";
-
-export const RETENTION_DAYS = 40;
+import { warnOnce } from "./warnings.js";
 
 const INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)";
+const STEPS_KEPT =
+  "prune keeps the old steps of sagas, because a stuck saga may still need them: pass { hub } to delete those of ended sagas";
 
 export interface TransactionOptions<Connection> {
   /**
@@ -102,19 +104,29 @@ export class Database<Connection> {
     return wrapped;
   }
 
-  /** Deletes old records, except prepared branches. The default outlasts the hub's dead letters. */
-  prune({ olderThanDays = RETENTION_DAYS } = {}): Promise<void> {
+  /**
+   * Deletes old records, except prepared branches. The default outlasts the hub's dead letters.
+   * A saga can be stuck for longer, so its steps are deleted only if `hub` says that it has ended.
+   */
+  async prune({
+    olderThanDays = RETENTION_DAYS,
+    hub,
+  }: { olderThanDays?: number; hub?: Hub } = {}): Promise<void> {
     const cutoff = [timestampAgo(olderThanDays * DAY_MS)];
-    return this.transaction(async (connection) => {
+    const oldSteps = await this.transaction(async (connection) => {
       await this.query(connection, "DELETE FROM hub_inbox WHERE updated_at < ?", cutoff);
       await this.query(connection, "DELETE FROM hub_outbox WHERE updated_at < ?", cutoff);
-      await this.query(connection, "DELETE FROM hub_saga_step WHERE updated_at < ?", cutoff);
       await this.query(
         connection,
         "DELETE FROM hub_branch WHERE updated_at < ? AND state <> 'prepared'",
         cutoff,
       );
+      return this.query(connection, "SELECT 1 FROM hub_saga_step WHERE updated_at < ? LIMIT 1", cutoff);
     });
+    if (oldSteps.length === 0) return;
+
+    if (hub) await new Pruner(this, hub).prune("hub_saga_step", olderThanDays);
+    else warnOnce(currentAttempt.getStore()?.logger ?? console, STEPS_KEPT);
   }
 
   private async findOuter({

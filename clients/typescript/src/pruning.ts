@@ -3,7 +3,7 @@
 import { setImmediate } from "node:timers/promises";
 
 import { timestampAgo, type SqlValue } from "./adapter.js";
-import { RETENTION_DAYS, type Database } from "./database.js";
+import type { Database } from "./database.js";
 import { codes, hasCode } from "./errors.js";
 import type { Hub } from "./hub.js";
 import type { Schemas } from "./schema.js";
@@ -12,6 +12,8 @@ import { DAY_MS } from "./timers.js";
 import { path } from "./transport.js";
 
 type EndTest = (id: string) => boolean | Promise<boolean>;
+
+export const RETENTION_DAYS = 40;
 
 /** The column with the id that the hub knows. */
 const KEYS = {
@@ -30,23 +32,24 @@ export class Pruner {
   constructor(
     private readonly database: Database<unknown>,
     private readonly hub: Hub,
-    private readonly signal: AbortSignal,
+    private readonly signal?: AbortSignal,
   ) {}
 
-  async prune(table: RecordTable): Promise<void> {
+  async prune(table: RecordTable, olderThanDays = RETENTION_DAYS): Promise<void> {
     const key = KEYS[table];
-    const cutoff = timestampAgo(RETENTION_DAYS * DAY_MS);
+    const cutoff = timestampAgo(olderThanDays * DAY_MS);
     const isOld = table === "hub_branch" ? "updated_at < ? AND state <> 'prepared'" : "updated_at < ?";
     const change = async (statement: string, ids: string[]) => {
       const sql = `${statement} WHERE ${isOld} AND ${key} IN (${ids.map(() => "?").join()})`;
       if (ids.length > 0) await this.#query(sql, [cutoff, ...ids]);
     };
 
+    const nextBatch = `SELECT DISTINCT ${key} AS id FROM ${table} WHERE ${isOld} AND ${key} > ?
+      ORDER BY ${key} LIMIT ${BATCH_SIZE}`;
     let hasEnded: EndTest | undefined;
+    let last = "";
     for (;;) {
-      const rows = await this.#query(`SELECT ${key} AS id FROM ${table} WHERE ${isOld} LIMIT ${BATCH_SIZE}`, [
-        cutoff,
-      ]);
+      const rows = await this.#query(nextBatch, [cutoff, last]);
       if (rows.length === 0) return;
       hasEnded ??= await this.#endTest(table);
       if (!hasEnded) return;
@@ -56,10 +59,11 @@ export class Pruner {
       for (const { id } of rows) {
         if (await hasEnded(id)) ended.push(id);
         else kept.push(id);
+        last = id;
       }
 
       await change(`DELETE FROM ${table}`, ended);
-      // So that the next batch gets past them.
+      // So that the next rounds do not ask for them again.
       await change(`UPDATE ${table} SET updated_at = CURRENT_TIMESTAMP`, kept);
       // A synchronous driver would block the event loop until the last batch.
       await setImmediate();
@@ -129,7 +133,7 @@ export class Pruner {
   }
 
   #query(sql: string, values: SqlValue[] = []): Promise<{ id: string }[]> {
-    this.signal.throwIfAborted();
+    this.signal?.throwIfAborted();
     return this.database.transaction((connection) => this.database.query(connection, sql, values));
   }
 }

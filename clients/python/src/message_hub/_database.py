@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -16,10 +16,12 @@ from ._exits import ForkBoundary
 from ._json import loads
 from ._message import ContentT, Message, Reject
 from ._outcome import encode_reply, require_done
+from ._pruning import RETENTION, Pruner, timestamp_before
 from ._runtime import submit
 from ._saga_steps import run_step
-from ._scope import Scope, enclosing_scope, refuse_other_message
+from ._scope import Scope, enclosing_scope, run_for_message
 from ._validation import content_parser
+from ._warnings import warn_once
 
 if TYPE_CHECKING:
     from ._client import Hub
@@ -27,9 +29,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 ConnectionT = TypeVar("ConnectionT")
-
-# It outlasts the hub's dead letters, unless their retention is raised.
-RETENTION = timedelta(days=40)
 
 # Tells a receiver which database a handler from `once` uses.
 DATABASE_ATTRIBUTE = "_hub_database"
@@ -41,16 +40,13 @@ _COMMITTED_EARLY = (
 )
 
 
-def timestamp_before(age: timedelta) -> str:
-    """An SQL literal, because the drivers do not agree on the type of such a parameter."""
-    return f"'{(datetime.now(timezone.utc) - age).isoformat(' ')}'"
-
-
 class Database(ABC, Generic[ConnectionT]):
     """Commits the SDK's records together with the service's own changes."""
 
     _placeholder = "?"
     _is_async = False
+    # Whether a thread can have two transactions that write.
+    _has_parallel_writers = False
 
     @abstractmethod
     def transaction(self) -> AbstractContextManager[ConnectionT]:
@@ -87,9 +83,7 @@ class Database(ABC, Generic[ConnectionT]):
         def call(connection: ConnectionT, message: Message) -> object:
             return self._call(handler, parse(message) if parse else message, connection)
 
-        def run(message: Message) -> Any:
-            refuse_other_message(self, message)
-
+        def handle(message: Message) -> Any:
             if message.saga:
                 with self.transaction() as connection:
                     result = run_step(self, connection, message, message.saga, partial(call, connection))
@@ -115,16 +109,34 @@ class Database(ABC, Generic[ConnectionT]):
                     )
             return loads(reply)
 
+        def run(message: Message) -> Any:
+            return run_for_message(self, message, handle)
+
         vars(run)[DATABASE_ATTRIBUTE] = self
         return run
 
-    def prune(self, older_than: timedelta = RETENTION) -> None:
-        """Deletes old records, except prepared branches. The default outlasts the hub's dead letters."""
+    def prune(self, older_than: timedelta = RETENTION, *, hub: "Hub | None" = None) -> None:
+        """Deletes old records, except prepared branches. The default outlasts the hub's dead letters.
+
+        A saga can be stuck for longer, so its steps are deleted only if `hub` says that it has ended.
+        """
+        self._prune(older_than, Pruner(hub.service, partial(hub.call, "GET"), self._execute) if hub else None)
+
+    def _prune(self, older_than: timedelta, pruner: Pruner | None) -> None:
         is_old = f"updated_at < {timestamp_before(older_than)}"
         with self.transaction() as connection:
-            for table in ("hub_inbox", "hub_outbox", "hub_saga_step"):
+            for table in ("hub_inbox", "hub_outbox"):
                 self._query(connection, f"DELETE FROM {table} WHERE {is_old}")
             self._query(connection, f"DELETE FROM hub_branch WHERE {is_old} AND state <> 'prepared'")
+            old_steps = self._query(connection, f"SELECT 1 FROM hub_saga_step WHERE {is_old} LIMIT 1")
+
+        if pruner:
+            pruner.prune("hub_saga_step", older_than)
+        elif old_steps:
+            warn_once(
+                "`prune` keeps the old steps of sagas, because a stuck saga may still need them: pass `hub`"
+                " to delete those of ended sagas"
+            )
 
     def _hold(self, connection: ConnectionT, outbox: Outbox) -> None:
         for message_id in outbox.hold():

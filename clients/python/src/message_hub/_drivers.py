@@ -125,6 +125,7 @@ class PostgresDatabase(_DriverDatabase[PostgresConnectionT]):
     """PostgreSQL through psycopg 3. `connect` is `pool.connection`, or `lambda: psycopg.connect(url)`."""
 
     _placeholder = "%s"
+    _has_parallel_writers = True
 
     def __init__(self, connect: Callable[[], AbstractContextManager[PostgresConnectionT]]) -> None:
         self._connect = connect

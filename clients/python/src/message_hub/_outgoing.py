@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from typing_extensions import Unpack
 
 from ._calls import MessageOptions, destination
-from ._database import timestamp_before
 from ._json import dumps, loads
+from ._pruning import timestamp_before
 from ._scope import Scope, open_scopes
 from ._tracing import Inherited, inherited, producer_span
 

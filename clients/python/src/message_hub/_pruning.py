@@ -6,8 +6,10 @@ from typing import Any
 from urllib.parse import urlencode
 
 from ._calls import path
-from ._database import RETENTION, timestamp_before
 from ._errors import NO_MESSAGE, NO_SAGA, NO_TRANSACTION, TRANSACTION_FORGOTTEN, HubError
+
+# It outlasts the hub's dead letters, unless their retention is raised.
+RETENTION = timedelta(days=40)
 
 # The column with the id that the hub knows.
 TABLES = {
@@ -21,6 +23,11 @@ _BATCH_SIZE = 500
 _CLOCK_SKEW = timedelta(days=1)
 
 
+def timestamp_before(age: timedelta) -> str:
+    """An SQL literal, because the drivers do not agree on the type of such a parameter."""
+    return f"'{(datetime.now(timezone.utc) - age).isoformat(' ')}'"
+
+
 class Pruner:
     """`get` reads a path of the hub, and `execute` runs a statement in a transaction of its own."""
 
@@ -31,9 +38,9 @@ class Pruner:
         self._get = get
         self._execute = execute
 
-    def prune(self, table: str) -> None:
+    def prune(self, table: str, older_than: timedelta | None = None) -> None:
         key = TABLES[table]
-        is_old = f"updated_at < {timestamp_before(RETENTION)}"
+        is_old = f"updated_at < {timestamp_before(RETENTION if older_than is None else older_than)}"
         if table == "hub_branch":
             is_old += " AND state <> 'prepared'"
 
@@ -41,8 +48,13 @@ class Pruner:
             if ids:
                 self._execute(f"{statement} WHERE {is_old} AND {key} IN ({', '.join('?' * len(ids))})", *ids)
 
+        next_batch = (
+            f"SELECT DISTINCT {key} FROM {table} WHERE {is_old} AND {key} > ?"
+            f" ORDER BY {key} LIMIT {_BATCH_SIZE}"
+        )
         has_ended = None
-        while rows := self._execute(f"SELECT {key} FROM {table} WHERE {is_old} LIMIT {_BATCH_SIZE}"):
+        last = ""
+        while rows := self._execute(next_batch, last):
             has_ended = has_ended or self._end_test(table)
             if has_ended is None:
                 return
@@ -50,8 +62,9 @@ class Pruner:
             ids = {row[0] for row in rows}
             ended = set(filter(has_ended, ids))
             change(f"DELETE FROM {table}", ended)
-            # So that the next batch gets past them.
+            # So that the next rounds do not ask for them again.
             change(f"UPDATE {table} SET updated_at = CURRENT_TIMESTAMP", ids - ended)
+            last = rows[-1][0]
 
     def _end_test(self, table: str) -> Callable[[str], bool] | None:
         """`None` if the hub's responses would prove nothing."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from ._json import loads
 from ._message import Message, Reject, SagaContext
 from ._outcome import encode_reply, require_done
+from ._scope import enclosing_scope, warning_of_undone_joins
 
 if TYPE_CHECKING:
     from ._database import Database
@@ -33,7 +34,10 @@ def run_step(
     match state, saga.phase:
         case "new", "action":
             try:
-                with database._savepoint(connection, "hub_action"):
+                with (
+                    warning_of_undone_joins(enclosing_scope(database)),
+                    database._savepoint(connection, "hub_action"),
+                ):
                     # The compensation gets even a reply that is too long for the hub.
                     state, reply = "done", encode_reply(message, handler(message), max_bytes=math.inf)
             except Reject as rejection:

@@ -5,8 +5,8 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
-from contextvars import ContextVar
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -36,6 +36,8 @@ class Scope:
     owner: tuple[object, ...] = field(default_factory=_owner)
     is_open: bool = True
     savepoints: int = 0
+    # The nested blocks that have ended without an error.
+    joins: int = 0
     before_commit: list[Callable[[], None]] = field(default_factory=list)
     after_commit: list[Callable[[], None]] = field(default_factory=list)
     # These also run after a rollback.
@@ -62,6 +64,7 @@ def join_or_begin(
     if outer := enclosing_scope(database):
         with _savepoint(outer):
             yield outer.connection
+            outer.joins += 1
         return
 
     _check_child(database)
@@ -83,8 +86,10 @@ def _transaction(
 ) -> Iterator[Any]:
     after_commit = []
     closed = None
-    with begin() as connection:
+    with ExitStack() as around_commit, begin() as connection:
         scope = Scope(database, connection, after_end=after_end)
+        around_commit.enter_context(warning_of_undone_joins(scope))
+
         # Never reset: FastAPI ends the block of a dependency in another context.
         _scopes.set((*open_scopes(), scope))
         try:
@@ -111,15 +116,39 @@ def _transaction(
         raise closed
 
 
-def refuse_other_message(database: "Database[Any]", message: "Message") -> None:
-    """Its own handler would report success, and the enclosing transaction could still roll back."""
-    current = current_attempt.get()
-    if current is None or current.message_id == message.id or not enclosing_scope(database):
-        return
+@contextmanager
+def warning_of_undone_joins(scope: Scope | None) -> Iterator[None]:
+    """Around a block that an error rolls back. Nothing shows whose work its nested blocks have done."""
+    joins = scope.joins if scope else 0
+    try:
+        yield
+    except (Exception, asyncio.CancelledError):
+        if scope and scope.joins > joins:
+            warn_once(
+                "a rollback has undone a nested transaction, as it should for your own work. If that was"
+                " another caller's job, it is lost: run such jobs outside of your transaction"
+            )
+        raise
 
+
+def run_for_message(database: "Database[Any]", message: "Message", handle: Callable[["Message"], Any]) -> Any:
+    """Keeps `handle` out of the enclosing transaction if the message has a running handler elsewhere.
+
+    That handler would report success, and the enclosing transaction could still roll back.
+    """
+    current = current_attempt.get()
     owner = attempts.get((message.id, message.attempt))
-    if owner and not owner.has_ended:
-        raise RuntimeError("`once` cannot run inside the transaction of another message")
+    is_own = current is not None and current.message_id == message.id
+    if is_own or owner is None or owner.has_ended or not enclosing_scope(database):
+        return handle(message)
+
+    if not database._has_parallel_writers:
+        raise RuntimeError("`once` cannot run inside the transaction of another message or caller")
+
+    context = copy_context()
+    context.run(_scopes.set, tuple(scope for scope in _scopes.get() if scope.database is not database))
+    context.run(current_attempt.set, owner)
+    return context.run(handle, message)
 
 
 def _check_child(database: "Database[Any]") -> None:
@@ -160,7 +189,11 @@ def _require_running_attempt() -> None:
 def _savepoint(scope: Scope) -> Iterator[None]:
     scope.savepoints += 1
     try:
-        with scope.database._savepoint(scope.connection, f"hub_nested_{scope.savepoints}"), ForkBoundary():
+        with (
+            warning_of_undone_joins(scope),
+            scope.database._savepoint(scope.connection, f"hub_nested_{scope.savepoints}"),
+            ForkBoundary(),
+        ):
             yield
     except Exception as error:
         if not _is_deliberate_rollback(error):

@@ -14,7 +14,7 @@ from .._batches import Outbox
 from .._cursors import Cursors
 from .._outgoing import NO_TRANSACTION
 from .._schema import require_supported
-from .._scope import NOT_COMMITTED
+from .._scope import NOT_COMMITTED, open_scopes
 
 logger = logging.getLogger("message_hub")
 
@@ -30,6 +30,8 @@ class DjangoDatabase(DatabaseAdapter[BaseDatabaseWrapper]):
     def begin(self) -> Iterator[BaseDatabaseWrapper]:
         connection = connections[self._using]
         require_supported(connection.vendor)
+        _refuse_other_caller(connection)
+
         cursors = Cursors()
         with (
             transaction.atomic(self._using),
@@ -70,6 +72,16 @@ def execute_in_atomic(connection: Any, sql: str, parameters: Sequence[Any]) -> S
     with connection.cursor() as cursor:
         cursor.execute(sql.replace("?", "%s"), parameters)
         return list(cursor.fetchall()) if cursor.description else []
+
+
+def _refuse_other_caller(connection: BaseDatabaseWrapper) -> None:
+    """Django has one connection for each thread, so `atomic` would join whoever has begun on it."""
+    is_taken = any(getattr(wrapper, "func", None) is _guard for wrapper in connection.execute_wrappers)
+    if is_taken and not any(scope.connection is connection for scope in open_scopes()):
+        raise RuntimeError(
+            "this thread is in the transaction of another caller, whose rollback would undo this one:"
+            " run the job outside of that transaction"
+        )
 
 
 def _guard(

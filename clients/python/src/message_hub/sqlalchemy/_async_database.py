@@ -13,8 +13,9 @@ from sqlalchemy.util import await_only, greenlet_spawn
 
 from .._async_client import AsyncHub
 from .._batches import Outbox
-from .._database import DATABASE_ATTRIBUTE, RETENTION, AsyncDatabase
+from .._database import DATABASE_ATTRIBUTE, AsyncDatabase
 from .._message import ContentT, Message
+from .._pruning import RETENTION, Pruner
 from .._runtime import background_loop
 from ._database import SessionAdapter
 
@@ -64,9 +65,15 @@ class AsyncSQLAlchemyDatabase(AsyncDatabase[SessionT]):
         vars(run)[DATABASE_ATTRIBUTE] = self._blocking
         return run
 
-    async def prune(self, older_than: timedelta = RETENTION) -> None:
+    async def prune(self, older_than: timedelta = RETENTION, *, hub: AsyncHub | None = None) -> None:
         """Like `Database.prune`."""
-        await greenlet_spawn(self._blocking.prune, older_than)
+        pruner = None
+        if hub:
+            pruner = Pruner(
+                hub.service, lambda path: await_only(hub.call("GET", path)), self._blocking._execute
+            )
+
+        await greenlet_spawn(self._blocking._prune, older_than, pruner)
 
 
 class _GreenletAdapter(SessionAdapter[SessionT]):
