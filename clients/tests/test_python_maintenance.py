@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 from fastapi import FastAPI
 
-from message_hub import Hub, NotAcceptedError, Participant, Receiver, _maintenance, _pruning
+from message_hub import AsyncHub, Hub, NotAcceptedError, Participant, Receiver, _maintenance, _pruning
 from message_hub._errors import TRANSACTION_FORGOTTEN
 from message_hub.fastapi import consume, mount
-from orms import ORMS, SyncAlchemy, in_loop, on_both, on_postgres, query
+from orms import ORMS, AsyncAlchemy, SyncAlchemy, in_loop, on_both, on_postgres, query
 from support import SECRET, pull_service, until
 
 
@@ -168,3 +168,17 @@ def test_pruning_deletes_only_the_settled_branches_of_a_forgotten_transaction(hu
         "recent",
         "prepared",
     }
+
+
+@pytest.mark.parametrize("orm", [AsyncAlchemy], indirect=True)
+def test_an_async_database_asks_the_hub_before_it_prunes_a_step(server, orm):
+    async def prune_with_hub():
+        async with AsyncHub("tester", url=server.url, token=server.env["MESSAGE_HUB_TOKEN"]) as hub:
+            await orm.database.prune(hub=hub)
+
+    insert_old(orm, "hub_saga_step", saga_id=str(uuid.uuid4()), step="pay", state="done")
+    in_loop(orm.database.prune())
+    assert query(orm.url, "SELECT step FROM hub_saga_step") == ["pay"]
+
+    in_loop(prune_with_hub())
+    assert query(orm.url, "SELECT step FROM hub_saga_step") == []
