@@ -5,7 +5,6 @@ import type { Logger } from "./config.js";
 import type { Inbox } from "./inbox.js";
 import { Reject, type Handler, type Message } from "./message.js";
 import { awaitResult, classify, encodeReply, type Outcome } from "./outcome.js";
-import { trackRejections } from "./rejections.js";
 import { traceProcess } from "./tracing.js";
 
 /** The type of the messages that `message-hub services test` sends. */
@@ -20,9 +19,7 @@ export class Handlers {
     private readonly inbox: Inbox,
     private readonly logger: Logger,
     private readonly timeoutMs: number | undefined,
-  ) {
-    trackRejections();
-  }
+  ) {}
 
   get size(): number {
     return this.#byPattern.size;

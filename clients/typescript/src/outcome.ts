@@ -6,7 +6,6 @@ import { AbortedError, currentAttempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import { NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, type Message } from "./message.js";
-import { isReportedRejection } from "./rejections.js";
 
 export const NO_REPLY = "null";
 /** What an inbox records for a reply that the hub cannot take. Both SDKs read it. */
@@ -80,13 +79,9 @@ function errorsIn(value: unknown, depth: number): Error[] {
   return isPlainObject(value) ? Object.values(value).flatMap((item) => errorsIn(item, depth - 1)) : [];
 }
 
-/** The error in a result of `Promise.allSettled`. */
+/** The error in a result of `Promise.allSettled`. With any other reason, the item may be an ordinary reply. */
 function rejectionOf(item: unknown): Error | undefined {
-  if (!isPlainObject(item) || item.status !== "rejected") return undefined;
-  if (isError(item.reason)) return item.reason;
-
-  if (!isReportedRejection(item)) return undefined;
-  return new Error("the function returned a rejection from Promise.allSettled", { cause: item.reason });
+  return isPlainObject(item) && item.status === "rejected" && isError(item.reason) ? item.reason : undefined;
 }
 
 function isPlainObject(value: unknown): value is Record<string, unknown> {

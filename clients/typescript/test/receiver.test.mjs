@@ -100,12 +100,6 @@ test("a rejection among returned results is the handler's failure", async () => 
     run(async () => ({ results: await settle(new Error("bug")) })),
     /bug/,
   );
-  for (const reason of ["sold out", { code: 7 }, undefined]) {
-    await assert.rejects(
-      run(() => Promise.allSettled([Promise.reject(reason)])),
-      (error) => error.cause === reason && /allSettled/.test(error.message),
-    );
-  }
   await run(() => settle());
 
   const reply = [{ status: "rejected", reason: "sold out" }];
