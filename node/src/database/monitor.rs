@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hub_core::port::{Check, CheckStatus, Clock, MessageStore as _};
+use hub_core::port::{Check, CheckStatus, Clock, MessageStore as _, StoreError};
 use hub_storage::postgres::{PreparedDatabase, Store, prepare};
 use secrecy::SecretString;
 use tokio::sync::watch;
@@ -41,6 +41,8 @@ enum DatabaseStatus {
     WritesBlocked(String, String),
     /// It has answered before, but no longer does.
     Unreachable(String),
+    /// It answers, but refuses even a read until an operator changes something.
+    Refusing(String),
 }
 
 impl DatabaseStatus {
@@ -59,6 +61,7 @@ impl DatabaseStatus {
                 CheckStatus::Failing,
                 format!("PostgreSQL {version} takes no writes: it is a standby, or was made read-only"),
             ),
+            Self::Refusing(reason) => (CheckStatus::Failing, reason.clone()),
             Self::Unreachable(reason) => {
                 (CheckStatus::Failing, format!("PostgreSQL does not answer: {reason}"))
             }
@@ -185,6 +188,7 @@ impl Database {
                 None => DatabaseStatus::Available(version),
             },
             Ok(false) => DatabaseStatus::ReadOnly(version),
+            Err(StoreError::Unavailable { reason, retryable: false }) => DatabaseStatus::Refusing(reason),
             Err(error) => DatabaseStatus::Unreachable(error.to_string()),
         }
     }

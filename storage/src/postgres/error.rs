@@ -41,7 +41,9 @@ pub(super) enum PgError {
 /// for connection failures (class 08): poolers report their own failures that way, even after a commit.
 const SESSION_ENDED_CODES: [&str; 5] = ["08", "40003", "57P01", "57P02", "57P05"];
 /// Refusals that last until an operator changes something.
-const PERMANENT_CODES: [&str; 3] = ["42", "28", "3D"];
+const PERMANENT_CODES: [&str; 4] = ["42", "28", "3D", "26000"];
+/// A prepared statement exists already, or is missing: a pooler does not keep those of its clients apart.
+pub(super) const PREPARED_STATEMENT_CODES: [&str; 2] = ["42P05", "26000"];
 /// The write went to a standby, or to a server that was made read-only.
 const READ_ONLY_CODE: &str = "25006";
 
@@ -54,7 +56,14 @@ impl PgError {
                 if SESSION_ENDED_CODES.iter().any(|ending| code.starts_with(ending)) {
                     return Self::Indeterminate { during, reason: refusal.message().to_owned() };
                 }
-                Self::Rejected { during, code, reason: refusal.message().to_owned() }
+
+                let mut reason = refusal.message().to_owned();
+                if PREPARED_STATEMENT_CODES.contains(&code.as_str()) {
+                    reason.push_str(
+                        "; a connection pooler must support prepared statements (`max_prepared_statements`)",
+                    );
+                }
+                Self::Rejected { during, code, reason }
             }
             sqlx::Error::ColumnDecode { .. }
             | sqlx::Error::Decode(_)

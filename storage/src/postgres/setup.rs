@@ -8,6 +8,7 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use uuid::Uuid;
 
 use super::connector::Connector;
+use super::error::PREPARED_STATEMENT_CODES;
 use super::migrations::{MIGRATIONS, table_names};
 use super::session::{self, SessionKind};
 use super::{partition_functions, schema_v0_3, schema_v0_4, views};
@@ -341,7 +342,7 @@ pub(super) fn setup_error(error: sqlx::Error) -> SetupError {
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
     match code.as_str() {
         "42501" => SetupError::Denied(error.to_string()),
-        "42P05" | "26000" => SetupError::PreparedStatements(error.to_string()),
+        code if PREPARED_STATEMENT_CODES.contains(&code) => SetupError::PreparedStatements(error.to_string()),
         _ => SetupError::Failed(error.to_string()),
     }
 }
