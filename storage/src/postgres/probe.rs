@@ -137,15 +137,16 @@ async fn write_problem(
         Ok(None) => {}
         found => return found.unwrap_or_else(|error| Some(error.to_string())),
     }
+
+    // The write waits for a lock only briefly, and a busy server may take longer to open a connection.
+    let observer = connector.connect().await.ok();
+
     let mut trial = pin!(commit_probe_write(&mut connection, deadline));
     tokio::select! {
         done = &mut trial => return done.err().map(|error| error.to_string()),
         () = tokio::time::sleep(SLOW_WRITE_THRESHOLD) => {}
     }
-    let blocker = async {
-        let mut other = connector.connect().await.ok()?;
-        write_blockers::find_blocker(&mut other, deadline).await.ok()?
-    };
+    let blocker = async { write_blockers::find_blocker(&mut observer?, deadline).await.ok()? };
     match blocker.await {
         None => trial.await.err().map(|error| error.to_string()),
         found => found,
