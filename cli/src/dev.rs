@@ -75,6 +75,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let began = source::instant();
     let mut stop = ShutdownSignal::new()?;
     let variables = Variables::read(std::env::vars_os())?;
+    for name in variables.servers() {
+        output::note(&format!(
+            "the nodes store data on the server in {name}. If that is not meant for them, unset it"
+        ));
+    }
     warn_ignored("dev", &[ignored(&args.set), variables.ignored].concat());
     let options = Options {
         program: std::env::current_exe().map_err(Failure::failed)?,

@@ -42,6 +42,9 @@ const DATABASE_SETTING: &str = "postgres.url";
 const DATABASE_FILE_PARAMS: [&str; 7] =
     ["sslrootcert", "ssl-root-cert", "ssl-ca", "sslcert", "ssl-cert", "sslkey", "ssl-key"];
 
+/// Settings that name a server. An application's environment often has their variables for its own use.
+const SERVER_SETTINGS: [&str; 3] = [DATABASE_SETTING, "rabbitmq.url", "redis.url"];
+
 /// The variables that hold settings.
 #[derive(Debug, Default)]
 pub(super) struct Variables {
@@ -76,6 +79,14 @@ impl Variables {
         }
         found.ignored.sort();
         Ok(found)
+    }
+
+    /// The names of those that make the nodes use a server.
+    pub(super) fn servers(&self) -> Vec<&str> {
+        let is_server = |name: &&str| {
+            setting_of_variable(name).is_some_and(|(setting, _)| SERVER_SETTINGS.contains(&setting.as_str()))
+        };
+        self.passed.iter().map(|(name, _)| name.as_str()).filter(is_server).collect()
     }
 }
 
@@ -197,6 +208,7 @@ mod tests {
         let given: Vec<_> =
             found.passed.iter().map(|(name, value)| (name.as_str(), value.expose_secret())).collect();
         assert_eq!(given, passed);
+        assert_eq!(found.servers(), ["DATABASE_URL"]);
         assert_eq!(found.ignored, ["MESSAGE_HUB_REST__LISTEN", "SECRET_KEY_FILE"]);
     }
 
