@@ -123,8 +123,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Get(RuleName { name }) => show(name, client.send(Call::get(rule_path(name))).await?.json()?),
         Command::Set(set) => {
             let name = &set.name.name;
-            let response =
-                client.send(Call::put(rule_path(name)).json(json!(set.rule()).to_string())).await?;
+            let rule = set.rule();
+
+            // There may be none. It is read only for a warning.
+            let old = client.send(Call::get(rule_path(name))).await.and_then(|response| response.json()).ok();
+            let response = client.send(Call::put(rule_path(name)).json(json!(rule).to_string())).await?;
+
+            for action in old.map(|old| opened_actions(&old, &rule)).unwrap_or_default() {
+                output::note(&format!("warning: the old rule said who may {action}; now everyone may"));
+            }
             unregistered::check(&client, name).await;
             show(name, response.json()?)
         }
@@ -146,6 +153,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             )
         }
     }
+}
+
+/// What everyone may do because the new rule leaves out a list of the old one.
+fn opened_actions(old: &AccessRule, new: &AccessRule) -> Vec<&'static str> {
+    let lists = [
+        ("send", old.senders.is_some() && new.senders.is_none()),
+        ("subscribe", old.subscribers.is_some() && new.subscribers.is_none()),
+    ];
+    lists.into_iter().filter_map(|(action, is_opened)| is_opened.then_some(action)).collect()
 }
 
 /// Says what the counts cover, because people enforce a rule once the list is empty.
