@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, DriverStep, Reply, TransactionCommand};
+use hub_core::control::{Command, DatabaseCommand, DriverStep, Formats, Marker, Reply, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::RequestId;
 use hub_core::message::{HoldKind, Status};
@@ -364,4 +364,28 @@ async fn a_dry_run_joins_no_transaction_and_fails_once_it_is_closed() {
     post(&rig, &at(&id, "/rollback"), json!({})).await;
     post(&rig, &path, message_in(&id, 1)).await.rejected(code::TRANSACTION_NOT_ACTIVE);
     assert_eq!(stored(&rig), []);
+}
+
+#[tokio::test]
+async fn a_repeated_commit_reports_a_lost_message_before_the_leader_has_noticed_the_loss() {
+    let rig = harness().await;
+    let marked =
+        DatabaseCommand::Marked { previous: None, marker: Marker { writer: Uuid::nil(), sequence: 1 } };
+    for command in [Command::FinishUpgrade(Formats::V0_4), Command::Database(marked)] {
+        assert_eq!(rig.fakes.control.apply(RequestId(Uuid::nil()), command).reply, Reply::Done);
+    }
+    let (id, messages) = transaction_with_two_messages(&rig).await;
+    let commit = async || post(&rig, &at(&id, "/commit"), json!({})).await.json();
+
+    for _ in 0..2 {
+        let decided = commit().await;
+        assert_eq!(
+            (&decided["outcome"], &decided["message_lost"]),
+            (&json!("committed"), &Value::Null),
+            "{decided}"
+        );
+    }
+
+    rig.fakes.store.records.lock().remove(&messages[1].parse().unwrap()).unwrap();
+    assert_eq!(commit().await["message_lost"], true);
 }

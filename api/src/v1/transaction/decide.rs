@@ -10,6 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hub_core::control::{Command, DatabaseCommand, Refusal, TransactionCommand};
 use hub_core::error::code;
+use hub_core::id::MessageId;
 use hub_core::port::{Consistency, WaitUntil};
 use hub_core::transaction::{Outcome, Refused, RequestedPhase, Status, Transaction, TransactionId};
 
@@ -54,21 +55,44 @@ async fn roll_back_if_message_lost(
     transaction: &Transaction,
     deadline: Instant,
 ) -> Result<(), Problem> {
-    let Transaction { id, messages, .. } = transaction;
-    if messages.is_empty() || transaction.decision().is_some() || hub.view.current().database.marker.is_none()
-    {
+    if transaction.decision().is_some() {
         return Ok(());
+    }
+    let Some(lost) = find_lost_message(hub, transaction, deadline).await? else { return Ok(()) };
+
+    let command = Command::Database(DatabaseCommand::MessagesLost { messages: vec![(transaction.id, lost)] });
+    submit(hub, hub.ids.request_id(), command, deadline).await??;
+    Ok(())
+}
+
+/// Whether a commit that is repeated soon after a failover finds a message missing, before the leader has recorded the loss.
+async fn has_unrecorded_loss(hub: &Hub, found: &FoundTransaction) -> bool {
+    // A first commit has just looked, and an old message may be past its retention.
+    let retained_since = hub.clock.now().minus(hub.options.get().retention);
+    let Some(decision) = found.transaction.decision() else { return false };
+    if found.archived || decision.index == found.revision || decision.at < retained_since {
+        return false;
+    }
+
+    // While the database is away, the commit stands and is answered.
+    let lost = find_lost_message(hub, &found.transaction, hub.deadline()).await;
+    lost.is_ok_and(|lost| lost.is_some())
+}
+
+/// A message of the transaction that an external database does not have.
+async fn find_lost_message(
+    hub: &Hub,
+    transaction: &Transaction,
+    deadline: Instant,
+) -> Result<Option<MessageId>, Problem> {
+    let messages = &transaction.messages;
+    if messages.is_empty() || hub.view.current().database.marker.is_none() {
+        return Ok(None);
     }
 
     let read = hub.consumer_queue.statuses(messages, Consistency::Linearizable, deadline);
     let found = hub.store_call(deadline, read).await.map_err(read_problem)?;
-    let Some((lost, _)) = messages.iter().zip(found).find(|(_, found)| found.is_none()) else {
-        return Ok(());
-    };
-
-    let command = Command::Database(DatabaseCommand::MessagesLost { messages: vec![(*id, *lost)] });
-    submit(hub, hub.ids.request_id(), command, deadline).await??;
-    Ok(())
+    Ok(messages.iter().zip(found).find_map(|(id, found)| found.is_none().then_some(*id)))
 }
 
 /// These commands are idempotent, so no request id needs to be remembered.
@@ -130,25 +154,34 @@ fn rolled_back(transaction: &Transaction) -> Problem {
 
 /// Waits for the decision, which should be a commit, and briefly for all participants to follow it.
 pub(super) async fn await_commit(hub: &Hub, mut found: FoundTransaction) -> Result<Response, Problem> {
+    let has_lost_message = has_unrecorded_loss(hub, &found).await;
+
     // After a recovery, the cluster keeps no request to commit while it looks for a lost decision. The caller has to repeat it.
     if matches!(found.transaction.status(), Status::Active | Status::Prepared) {
         return Err(undecided(hub, &found.transaction));
     }
     found.transaction = wait(hub, &found.transaction, WaitUntil::Decided, hub.long_deadline()).await;
     match found.transaction.decision().map(|decision| decision.outcome) {
-        Some(Outcome::Committed) => Ok(await_phase2(hub, found, Outcome::Committed).await),
+        Some(Outcome::Committed) => Ok(await_phase2(hub, found, Outcome::Committed, has_lost_message).await),
         Some(Outcome::Aborted) => Err(rolled_back(&found.transaction)),
         None => Err(undecided(hub, &found.transaction)),
     }
 }
 
 /// 200 if all were told the decision within a moment; else 202: it stands, and they will.
-async fn await_phase2(hub: &Hub, mut found: FoundTransaction, outcome: Outcome) -> Response {
+async fn await_phase2(
+    hub: &Hub,
+    mut found: FoundTransaction,
+    outcome: Outcome,
+    has_lost_message: bool,
+) -> Response {
     let deadline = hub.clock.instant() + hub.options.get().transaction_wait;
     found.transaction = wait(hub, &found.transaction, WaitUntil::Ended, deadline).await;
     let done = found.transaction.status().is_final();
     let status = if done { StatusCode::OK } else { StatusCode::ACCEPTED };
-    let view = DecidedView::new(&found.transaction, outcome, hub.view.current().database.loss.as_ref());
+
+    let mut view = DecidedView::new(&found.transaction, outcome, hub.view.current().database.loss.as_ref());
+    view.message_lost |= has_lost_message;
     found.respond(hub, (status, Json(view)).into_response())
 }
 
@@ -268,7 +301,7 @@ pub(super) async fn roll_back(
     let command = TransactionCommand::RollBack { id, by };
     let found = propose_as_owner(&hub, &change, id, "transaction.rollback", command).await?;
     match found.transaction.decision().map(|decision| decision.outcome) {
-        Some(Outcome::Aborted) => Ok(await_phase2(&hub, found, Outcome::Aborted).await),
+        Some(Outcome::Aborted) => Ok(await_phase2(&hub, found, Outcome::Aborted, false).await),
         Some(Outcome::Committed) => {
             let detail = "the transaction is committed, for good";
             Err(Problem::new(code::COMMITTED, detail).transaction(&found.transaction))
