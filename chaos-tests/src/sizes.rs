@@ -57,6 +57,8 @@ pub struct Sizes {
     pub waiters: usize,
     /// Dead letters that one job replays, how many a second, and how often its leader is killed.
     pub job: (usize, usize, usize),
+    /// Stored publications that a backfill copies, their ordering keys, and how many it copies a second.
+    pub backfill: (usize, usize, usize),
     /// Deliveries that must not add a log entry.
     pub deliveries: usize,
     /// Services of ten instances each in an idle cluster.
@@ -112,6 +114,7 @@ const SHORT: Sizes = Sizes {
     publication_bytes: 100 << 10,
     waiters: 200,
     job: (1_000, 200, 1),
+    backfill: (600, 50, 100),
     deliveries: 500,
     services: 20,
     idle_s: 12,
@@ -154,6 +157,7 @@ const LONG: Sizes = Sizes {
     publication_bytes: 3 << 20,
     waiters: 1_000,
     job: (100_000, 2_000, 2),
+    backfill: (200_000, 1_000, 5_000),
     deliveries: 100_000,
     services: 1_000,
     idle_s: 60,

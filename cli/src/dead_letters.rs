@@ -32,6 +32,12 @@ enum Command {
         #[command(flatten)]
         page: PageArgs,
     },
+    /// Count dead letters by service, type and cause.
+    Groups {
+        /// Only those for this service.
+        #[arg(long, visible_alias = "target", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
+        service: Option<ServiceName>,
+    },
     /// Show a dead letter and its attempts.
     Show {
         /// The message.
@@ -110,6 +116,17 @@ const LIST: &[Column] = &[
     ("REASON", "/reason"),
     ("DEAD SINCE", "/dead_at"),
     ("ERROR", "/error_message"),
+    ("TARGET'S REASON", "/target_reason"),
+];
+
+const GROUPS: &[Column] = &[
+    ("COUNT", "/count"),
+    ("TO", "/service"),
+    ("TYPE", "/message_type"),
+    ("REASON", "/reason"),
+    ("ERROR", "/error_message"),
+    ("TARGET'S REASON", "/target_reason"),
+    ("NEWEST", "/newest"),
 ];
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
@@ -126,6 +143,18 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output.page(&response.body, LIST)?;
             unregistered::check_filter(&client, &response, service.as_ref()).await;
             Ok(())
+        }
+        Command::Groups { service } => {
+            let mut path = "/api/v1/dead-letters/groups".to_owned();
+            if let Some(service) = &service {
+                push_query(&mut path, "service", service.as_str());
+            }
+
+            let response = client.send(Call::get(path)).await?;
+            if response.json::<Value>()?["complete"] == false {
+                output::note("only the newest 10,000 dead letters are counted");
+            }
+            output.page(&response.body, GROUPS)
         }
         Command::Show { id } => {
             let response = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;

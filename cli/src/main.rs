@@ -48,6 +48,7 @@ mod serve;
 mod services;
 mod store;
 mod time_args;
+mod timeline;
 mod token;
 mod topics;
 mod transactions;
@@ -87,6 +88,8 @@ enum Command {
     Overview(overview::Args),
     /// Send, receive, look up, list and cancel messages.
     Messages(messages::Args),
+    /// Show the messages, copies, sagas and transactions of one correlation id.
+    Timeline(timeline::Args),
     /// Show, replay or discard messages that could not be delivered.
     DeadLetters(dead_letters::Args),
     /// Send the rows of an application's outbox table, from PostgreSQL or SQLite.
@@ -189,6 +192,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Dev(args) => block_on(dev::run(args)),
         Command::Overview(args) => block_on(overview::run(args)),
         Command::Messages(args) => block_on(messages::run(args)),
+        Command::Timeline(args) => block_on(timeline::run(args)),
         Command::DeadLetters(args) => block_on(dead_letters::run(args)),
         Command::Relay(args) => block_on(relay::run(args)),
         Command::Services(args) => block_on(services::run(args)),

@@ -1,13 +1,23 @@
-//! Reads a list page by page.
+//! Reads a list page by page, and follows a search until it has found enough.
 
+use std::pin::pin;
+
+use indicatif::ProgressBar;
 use message_hub_client::{Call, Client, Error, push_query};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-#[derive(Deserialize)]
+use crate::output::{Column, note};
+use crate::{Exit, Failure, Output};
+
+#[derive(Deserialize, Serialize)]
 struct ListPage<T> {
     items: Vec<T>,
     next_cursor: Option<String>,
+    /// How far back a search has got, if it ran out of time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    searched_to: Option<String>,
 }
 
 /// All items of a list. `first` is the path of its first page.
@@ -34,4 +44,53 @@ pub(crate) async fn read_at_least<T: DeserializeOwned>(
         path = first.to_owned();
         push_query(&mut path, "cursor", &cursor);
     }
+}
+
+/// Shows one page of `limit` items, and returns how many it has. While the hub's search runs out of time, this asks again, and
+/// shows how far it has got. Ctrl-C shows what is found so far.
+pub(crate) async fn show_search(
+    client: &Client,
+    output: Output,
+    (path, columns): (&str, &[Column]),
+    limit: usize,
+    cursor: Option<&str>,
+) -> Result<usize, Failure> {
+    let mut found = read_page(client, path, limit, cursor).await?;
+
+    let progress = ProgressBar::new_spinner();
+    let mut interrupted = pin!(tokio::signal::ctrl_c());
+    while let Some(time) = &found.searched_to {
+        progress.set_message(format!("searched back to {time}, found {}; Ctrl-C stops", found.items.len()));
+
+        let missing = limit.saturating_sub(found.items.len());
+        let page = tokio::select! {
+            page = read_page(client, path, missing, found.next_cursor.as_deref()) => page?,
+            _ = &mut interrupted => break,
+        };
+
+        found.items.extend(page.items);
+        (found.next_cursor, found.searched_to) = (page.next_cursor, page.searched_to);
+    }
+    progress.finish_and_clear();
+
+    output.page(&serde_json::to_vec(&found).map_err(Failure::failed)?.into(), columns)?;
+    if let Some(time) = &found.searched_to {
+        note(&format!("stopped: searched back to {time}"));
+        return Err(Failure::Reported(Exit::Partial));
+    }
+    Ok(found.items.len())
+}
+
+async fn read_page(
+    client: &Client,
+    path: &str,
+    limit: usize,
+    cursor: Option<&str>,
+) -> Result<ListPage<Box<RawValue>>, Error> {
+    let mut path = path.to_owned();
+    push_query(&mut path, "limit", &limit.to_string());
+    if let Some(cursor) = cursor {
+        push_query(&mut path, "cursor", cursor);
+    }
+    client.send(Call::get(path)).await?.json()
 }

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName, StepName};
-use hub_core::saga::{Status, StuckReason};
+use hub_core::saga::StuckReason;
 use hub_devtools::pluralize;
 use message_hub_client::{Answer, Call, Client, Error, push_query};
 use serde::Deserialize;
@@ -27,6 +27,19 @@ const LIST: &[Column] = &[
     ("OWNER", "/owner"),
     ("KEY", "/idempotency_key"),
     ("STARTED", "/created_at"),
+];
+
+/// The values of `--status` for sagas that have ended.
+const ENDED: [&str; 3] = ["ended", "completed", "compensated"];
+
+const ENDED_LIST: &[Column] = &[
+    ("ID", "/id"),
+    ("STATUS", "/status"),
+    ("CAUSE", "/cause"),
+    ("OWNER", "/owner"),
+    ("KEY", "/idempotency_key"),
+    ("STARTED", "/created_at"),
+    ("ENDED", "/ended_at"),
 ];
 
 const ITEM: &[Column] = &[
@@ -89,11 +102,17 @@ enum Command {
         #[arg(long, value_name = "KEY")]
         idempotency_key: Option<String>,
     },
-    /// List the open sagas, oldest first.
+    /// List the open sagas, oldest first, or find those that have ended, newest first.
     List {
-        /// Only those in this state.
-        #[arg(long, value_parser = Status::OPEN.map(Status::as_str))]
+        /// Only those in this state. ended: completed or compensated.
+        #[arg(long, value_parser = ["running", "compensating", "stuck", "ended", "completed", "compensated"])]
         status: Option<String>,
+        /// Only those that were started with this key, whether open or ended.
+        #[arg(long, visible_alias = "key", value_name = "KEY")]
+        idempotency_key: Option<String>,
+        /// Only those that a token with this subject has started. With it, a key is found without a search.
+        #[arg(long, value_name = "SUBJECT")]
+        owner: Option<String>,
         #[command(flatten)]
         page: PageArgs,
     },
@@ -173,13 +192,21 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             show(output, &response)?;
             return if wait.is_some() { require_completed(&response) } else { Ok(()) };
         }
-        Command::List { status, page } => {
+        Command::List { status, idempotency_key, owner, page } => {
+            let columns = if status.as_deref().is_some_and(|status| ENDED.contains(&status)) {
+                ENDED_LIST
+            } else {
+                LIST
+            };
+
             let mut path = BASE.to_owned();
-            if let Some(status) = status {
-                push_query(&mut path, "status", &status);
+            for (name, value) in [("status", status), ("idempotency_key", idempotency_key), ("owner", owner)]
+            {
+                if let Some(value) = value {
+                    push_query(&mut path, name, &value);
+                }
             }
-            page.push(&mut path);
-            return output.page(&client.send(Call::get(path)).await?.body, LIST);
+            return page.show_search(&client, output, (&path, columns)).await.map(drop);
         }
         Command::Get { saga, wait } => with_wait(Call::get(format!("{BASE}/{}", saga.id)), wait),
         Command::Abort { saga, reason } => Call::post(format!("{BASE}/{}/abort", saga.id)).reason(reason),

@@ -1,4 +1,5 @@
-//! What helps if a service is not registered: the name that was probably meant, or the command that registers it.
+//! What helps if a service is not registered: the name that was probably meant, or the command that registers it. A
+//! deleted topic is created again instead.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::error::{ContextKind, ContextValue};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
+use hub_types::command;
 use message_hub_client::{Answer, Call, Client, Error, segment};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -30,6 +32,11 @@ struct Service {
 
 /// The failure of a message to `target`. If the target is not registered, prints what helps.
 pub(crate) async fn send_failure(client: &Client, target: &str, error: Error) -> Failure {
+    let detail = error.problem().and_then(|problem| problem.detail.as_deref());
+    if detail.is_some_and(|detail| detail.contains(&command::topics_create(target))) {
+        return publication_failure(target, error);
+    }
+
     let is_unknown = is_unknown_target(&error);
     let failure = Failure::Idempotent(error);
     if is_unknown {
@@ -39,7 +46,7 @@ pub(crate) async fn send_failure(client: &Client, target: &str, error: Error) ->
     }
 }
 
-/// The same for a publication that is sent again. If its topic is unknown, it has been deleted.
+/// The same for a message that is known to be a publication. If its topic is unknown, it has been deleted.
 pub(crate) fn publication_failure(topic: &str, error: Error) -> Failure {
     let is_unknown = is_unknown_target(&error);
     let failure = Failure::Idempotent(error);
@@ -47,8 +54,8 @@ pub(crate) fn publication_failure(topic: &str, error: Error) -> Failure {
         return failure;
     }
 
-    let remedy =
-        format!("the topic was deleted. Create it, and subscribe to it: message-hub topics create {topic}");
+    let create = command::topics_create(topic);
+    let remedy = format!("the topic was deleted. Create it, and subscribe to it: {create}");
     output::report_with_remedy(&failure, &remedy)
 }
 

@@ -31,4 +31,4 @@ pub mod topic;
 pub mod trace;
 pub mod transaction;
 
-pub use hub_types::{backoff, error, hash, hold, id, origin, shell, size};
+pub use hub_types::{backoff, error, hash, hold, id, origin, shell, size, target_reason};

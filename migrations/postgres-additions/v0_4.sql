@@ -1,4 +1,5 @@
--- What version 0.4 adds. It is not recorded as a migration, so version 0.3 still accepts the database. It reads no existing table.
+-- What version 0.4 adds. It is not recorded as a migration, so version 0.3 still accepts the database. Of the existing
+-- tables, it reads only `held`.
 
 -- Where a message first joined its ordering key, so that a job sends it again in that order. Ids follow the nodes' clocks, and
 -- `deliveries.place` ends with the message. The trigger also numbers what nodes of version 0.3 accept.
@@ -13,6 +14,12 @@ BEGIN
 END $$;
 CREATE TRIGGER messages_first_place BEFORE INSERT ON messages
     FOR EACH ROW WHEN (NEW.ordering_key IS NOT NULL AND NEW.first_place IS NULL) EXECUTE FUNCTION hub_set_first_place();
+
+-- A subscriber's copy that waits for a backfill of this topic. Such copies are released in the order of their places.
+ALTER TABLE held ADD COLUMN backfill_topic text COLLATE "C", ADD COLUMN place bigint, DROP CONSTRAINT held_check,
+    ADD CONSTRAINT held_check CHECK (num_nonnulls(transaction_id, check_path, backfill_topic) = 1
+        AND (check_path IS NULL) = (check_at IS NULL));
+CREATE INDEX held_copies ON held (backfill_topic, target, place) WHERE backfill_topic IS NOT NULL;
 
 -- The control state remembers the newest marker. A database that lacks it has lost writes. Each row has one writer, which uses
 -- each sequence number once, so no later write can bring a lost marker back. Old rows stay: backups refer to them.

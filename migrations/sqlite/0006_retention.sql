@@ -1,4 +1,5 @@
--- Applied by the first log entry that needs it, so only after the upgrade to 0.4 is finished. It reads no existing table.
+-- Applied by the first log entry that needs it, so only after the upgrade to 0.4 is finished. Of the existing tables, it reads only
+-- `held`.
 
 -- What the log has said about retention. One row.
 CREATE TABLE retention (
@@ -34,5 +35,12 @@ CREATE TABLE pending_compaction (
     one   INTEGER PRIMARY KEY CHECK (one = 1),
     since INTEGER NOT NULL
 ) STRICT;
+
+-- Only for a copy that waits for a backfill, which has neither a transaction nor a path. `place` is the `seq` of its message.
+ALTER TABLE held ADD COLUMN topic TEXT;
+ALTER TABLE held ADD COLUMN subscriber TEXT;
+ALTER TABLE held ADD COLUMN place INTEGER;
+ALTER TABLE held ADD COLUMN bytes INTEGER;
+CREATE INDEX held_copies ON held (topic, subscriber, place) WHERE topic IS NOT NULL;
 
 PRAGMA user_version = 6;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::port::{
-    AuditLog, BreakerProjection, ConsumerQueue, DeliveryQueue, MessageStore, Replicator, StoreStatus,
-    TransactionProjection, TransactionStore,
+    AuditLog, BackfillStore, BreakerProjection, ConsumerQueue, DeliveryQueue, MessageStore, Replicator,
+    StoreStatus, TransactionProjection, TransactionStore,
 };
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::StoreChecks;
@@ -77,6 +77,8 @@ pub(crate) struct MessagePlane {
     pub store: Arc<dyn MessageStore>,
     /// Messages that wait for a transaction, and transactions that have ended.
     pub transactions: Arc<dyn TransactionStore>,
+    /// What backfills need of it.
+    pub backfills: Arc<dyn BackfillStore>,
     /// The log of operator actions.
     pub audit: Arc<dyn AuditLog>,
     /// The messages to deliver.
@@ -103,6 +105,7 @@ impl MessagePlane {
         let Self {
             store,
             transactions,
+            backfills,
             audit,
             queue,
             consumers,
@@ -113,7 +116,7 @@ impl MessagePlane {
             markers,
             checks,
         } = self;
-        drop((store, transactions, audit, queue, consumers, reader, projections, markers, checks));
+        drop((store, transactions, backfills, audit, queue, consumers, reader, projections, markers, checks));
         if let Some(group) = group {
             group.shutdown().await;
         }

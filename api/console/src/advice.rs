@@ -3,9 +3,13 @@
 use hub_types::consumer::timeout_advice;
 use hub_types::id::NodeId;
 use hub_types::message::{MessageStatus, MessageView};
+use hub_types::target_reason;
 use serde::Serialize;
 
-use crate::filters::duration;
+use crate::filters::{duration, shorten};
+
+/// How much of the target's own words a cause quotes.
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// What helps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -47,6 +51,9 @@ pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
         None => diagnose_error_class(last.error_class.as_deref()?)?,
     };
     let status = last.http_status.map(|status| format!(" (it answered {status})")).unwrap_or_default();
+    let said = last.response.as_deref().and_then(target_reason::from_response);
+    let said = said.map(|said| format!(": “{}”", shorten(&said, MAX_QUOTED_CHARS))).unwrap_or_default();
+
     // The hub does not try dead letters again.
     let end = match (cure, message.status == MessageStatus::DeadLetter) {
         (Remedy::Content, _) => "",
@@ -59,7 +66,7 @@ pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
         String::new()
     };
     Some(Advice {
-        cause: format!("{target} {cause}{status}"),
+        cause: format!("{target} {cause}{status}{said}"),
         step: format!("{step}{limit}{end}"),
         cure,
         instance: last.instance.clone(),
@@ -198,6 +205,16 @@ mod tests {
         assert_eq!(unanswered("timeout"), Some(Remedy::Service));
         assert_eq!(cure(json!({"outcome": "delivered", "http_status": 200})), None);
         assert_eq!(advice("pending", Vec::new()), None);
+    }
+
+    #[test]
+    fn the_cause_quotes_the_target_without_its_json() {
+        let refused =
+            json!({"outcome": "rejected", "http_status": 422, "response": r#"{"error":"no name"}"#});
+
+        let cause = advice("dead_letter", vec![refused]).unwrap().cause;
+
+        assert_eq!(cause, "orders refused the content of this message (it answered 422): “no name”");
     }
 
     #[test]

@@ -46,7 +46,8 @@ pub(crate) async fn messages(State(console): State<Arc<Console>>, parts: Parts) 
 pub(crate) async fn dead_letters(State(console): State<Arc<Console>>, parts: Parts) -> Response {
     let request = PageRequest::new(&console, &parts);
     let query = request.query().select(&dead_letters::FILTER, &[]);
-    csv_response(&request, "dead-letters", &format!("/api/v1/dead-letters?{query}"), &MESSAGE_COLUMNS).await
+    let columns = [MESSAGE_COLUMNS.as_slice(), &["target_reason"]].concat();
+    csv_response(&request, "dead-letters", &format!("/api/v1/dead-letters?{query}"), &columns).await
 }
 
 /// The audit log.

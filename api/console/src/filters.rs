@@ -78,14 +78,29 @@ pub(crate) fn figure(number: f64) -> String {
     }
 }
 
-/// A rate, in the first unit in which it is at least one.
-pub(crate) fn rate(per_second: f64) -> String {
-    let units = [(1.0, "s"), (60.0, "min"), (3_600.0, "h"), (86_400.0, "day")];
-    let unit = units.into_iter().find(|(seconds, _)| per_second * seconds >= 1.0);
-    unit.map_or_else(
-        || "idle".to_owned(),
-        |(seconds, unit)| format!("{}/{unit}", figure(per_second * seconds)),
-    )
+/// The unit of all rates on a page: `min`, unless the fastest would have too many digits.
+pub(crate) fn rate_unit(per_second: impl Iterator<Item = f64>) -> &'static str {
+    if per_second.fold(0.0, f64::max) * 60.0 < 1_000.0 { "min" } else { "s" }
+}
+
+/// `count` events that came at this rate, in a [`rate_unit`]. A few are not projected beyond the time in which they were counted.
+pub(crate) fn per_unit(count: f64, per_second: f64, unit: &str) -> f64 {
+    let rate = if unit == "min" { per_second * 60.0 } else { per_second };
+    if count < 10.0 { rate.min(count) } else { rate }
+}
+
+/// The rate of the API's `traffic`, in a [`rate_unit`].
+pub(crate) fn rate(traffic: &Value, unit: &str) -> String {
+    let number = |name| traffic.get_attr(name).and_then(f64::try_from).unwrap_or_default();
+    let rate = per_unit(number("accepted"), number("rate"), unit);
+
+    if rate <= 0.0 {
+        "idle".to_owned()
+    } else if rate < 0.01 {
+        format!("< 0.01/{unit}")
+    } else {
+        format!("{}/{unit}", figure(rate))
+    }
 }
 
 /// A ratio from 0 to 1.
@@ -159,6 +174,21 @@ mod tests {
         assert_eq!(millis(&Value::from(41)), "41 ms");
         assert_eq!(millis(&Value::from(1_240)), "1.2 s");
         assert_eq!(count(&Value::UNDEFINED), "–");
+    }
+
+    #[test]
+    fn rates_share_a_unit_and_one_message_is_never_more_than_one() {
+        let text = |accepted: u32, seconds: f64, unit| {
+            rate(&minijinja::context! { accepted, rate => f64::from(accepted) / seconds }, unit)
+        };
+
+        assert_eq!(rate_unit([0.002, 3.0].into_iter()), "min");
+        assert_eq!(rate_unit([0.002, 20.0].into_iter()), "s");
+        assert_eq!(text(1, 545.0, "min"), "0.11/min");
+        assert_eq!(text(1, 10.0, "min"), "1/min");
+        assert_eq!(text(30, 10.0, "min"), "180/min");
+        assert_eq!(text(1, 545.0, "s"), "< 0.01/s");
+        assert_eq!(text(0, 545.0, "s"), "idle");
     }
 
     #[test]

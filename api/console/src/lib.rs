@@ -48,6 +48,7 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         .route("/ui/messages", get(handler(pages::messages::list)))
         .route("/ui/messages.csv", get(export::messages))
         .route("/ui/messages/{id}", get(handler(pages::messages::detail)))
+        .route("/ui/timeline", get(handler(pages::timeline::page)))
         .route("/ui/dead-letters", get(handler(pages::dead_letters::page)))
         .route("/ui/dead-letters.csv", get(export::dead_letters))
         .route("/ui/services", get(handler(pages::services::list)))

@@ -9,7 +9,7 @@ use hub_types::access::AccessMode;
 use serde::Serialize;
 
 use crate::filters::shorten;
-use crate::stats::{Flow, Service};
+use crate::stats::{Flow, Service, Severity, Traffic};
 
 /// More than this cannot be read.
 const MAX_NODES: usize = 16;
@@ -18,10 +18,15 @@ const MAX_LABEL_CHARS: usize = 22;
 
 /// Sizes in pixels.
 const CHAR_WIDTH: f64 = 8.5;
-const MIN_NODE_WIDTH: f64 = 140.0;
+const MIN_NODE_WIDTH: f64 = 164.0;
 const NODE_HEIGHT: f64 = 46.0;
 const MAX_THICKNESS: f64 = 7.0;
 const ARROWHEAD_LENGTH: f64 = 10.0;
+const LABEL_WIDTH: f64 = 76.0;
+const LABEL_HEIGHT: f64 = 18.0;
+/// The arrow from a service to itself, above its box.
+const LOOP_WIDTH: f64 = 108.0;
+const LOOP_HEIGHT: f64 = 26.0;
 
 #[derive(Serialize)]
 pub(crate) struct ServiceMap<'a> {
@@ -29,7 +34,7 @@ pub(crate) struct ServiceMap<'a> {
     height: f64,
     nodes: Vec<Node<'a>>,
     edges: Vec<Edge<'a>>,
-    /// Each failing target, with the services whose messages do not reach it.
+    /// Each target whose failure is critical, with the services whose messages do not reach it.
     failures: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
@@ -38,9 +43,9 @@ struct Node<'a> {
     name: &'a str,
     label: String,
     mode: Option<&'a str>,
-    /// `failing`, `paused`, `affected`, or empty.
+    /// `failing`, `paused`, `unpolled`, `errors`, `affected`, or empty.
     state: &'static str,
-    rate: f64,
+    traffic: &'a Traffic,
     /// The centre.
     x: f64,
     y: f64,
@@ -53,9 +58,9 @@ struct Edge<'a> {
     sender: &'a str,
     target: &'a str,
     is_from_topic: bool,
-    failing: bool,
+    severity: Option<Severity>,
     denied: Option<AccessMode>,
-    rate: f64,
+    traffic: &'a Traffic,
     thickness: f64,
     /// For SVG.
     path: String,
@@ -71,10 +76,17 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
         .filter(|service| service.mode.as_deref() == Some("topic"))
         .map(|service| service.name.as_str())
         .collect();
-    let failures = failures(flows, &topics);
+    let critical: BTreeSet<&str> = services
+        .iter()
+        .filter(|service| service.severity == Some(Severity::Critical))
+        .map(|service| service.name.as_str())
+        .collect();
+    let failures = failures(flows, &topics, &critical);
+
     let (names, shown) = select(flows);
     let fastest = shown.iter().map(|flow| flow.traffic.rate).reduce(f64::max)?.max(f64::EPSILON);
     let graph = arrange(&names, &shown);
+
     let node = |service: &'a Service| {
         let name = service.name.as_str();
         let place = graph.node(name)?;
@@ -82,6 +94,10 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
             "failing"
         } else if service.paused {
             "paused"
+        } else if service.unpolled_since.is_some() {
+            "unpolled"
+        } else if flows.iter().any(|flow| flow.target == name && flow.severity.is_some()) {
+            "errors"
         } else if failures.values().any(|senders| senders.contains(name)) {
             "affected"
         } else {
@@ -92,30 +108,38 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
             label: shorten(name, MAX_LABEL_CHARS),
             mode: service.mode.as_deref(),
             state,
-            rate: service.traffic.rate,
+            traffic: &service.traffic,
             x: place.x?,
             y: place.y?,
             width: place.width,
-            height: place.height,
+            height: NODE_HEIGHT,
         })
     };
-    let edge = |Flow { sender, target, failing, denied, traffic }: &'a Flow| {
-        let place = graph.edge(sender, target, None)?;
+
+    let edge = |Flow { sender, target, severity, denied, traffic }: &'a Flow| {
+        let (path, x, y) = if sender == target {
+            self_loop(graph.node(sender)?)?
+        } else {
+            let place = graph.edge(sender, target, None)?;
+            (curve(&route(graph.node(sender)?, &place.points, graph.node(target)?)?)?, place.x?, place.y?)
+        };
+
         // The root keeps slow flows apart beside a fast one.
         let thickness = (MAX_THICKNESS * (traffic.rate / fastest).sqrt()).max(1.5);
         Some(Edge {
             sender,
             target,
             is_from_topic: topics.contains(sender.as_str()),
-            failing: *failing,
+            severity: *severity,
             denied: *denied,
-            rate: traffic.rate,
+            traffic,
             thickness,
-            path: curve(&route(graph.node(sender)?, &place.points, graph.node(target)?)?)?,
-            x: place.x?,
-            y: place.y?,
+            path,
+            x,
+            y,
         })
     };
+
     let size = graph.graph_label::<GraphLabel>()?;
     Some(ServiceMap {
         width: size.width,
@@ -126,10 +150,19 @@ pub(crate) fn layout<'a>(flows: &'a [Flow], services: &'a [Service]) -> Option<S
     })
 }
 
-fn failures<'a>(flows: &'a [Flow], topics: &BTreeSet<&str>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+fn failures<'a>(
+    flows: &'a [Flow],
+    topics: &BTreeSet<&str>,
+    critical: &BTreeSet<&str>,
+) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
     let mut failures = BTreeMap::<_, BTreeSet<_>>::new();
-    for flow in flows.iter().filter(|flow| flow.failing) {
+    for flow in flows.iter().filter(|flow| flow.severity.is_some() && critical.contains(flow.target.as_str()))
+    {
         let affected = failures.entry(flow.target.as_str()).or_default();
+        if flow.sender == flow.target {
+            continue;
+        }
+
         if !topics.contains(flow.sender.as_str()) {
             affected.insert(flow.sender.as_str());
         } else if flow.traffic.rate > 0.0 {
@@ -163,18 +196,27 @@ fn arrange(names: &BTreeSet<&str>, flows: &[&Flow]) -> Graph<NodeLabel, EdgeLabe
     let mut graph = Graph::with_options(GraphOptions { directed: true, multigraph: true, compound: true });
     for name in names {
         let width = (CHAR_WIDTH * (name.len().min(MAX_LABEL_CHARS) + 3) as f64).max(MIN_NODE_WIDTH);
-        graph.set_node(*name, Some(NodeLabel { width, height: NODE_HEIGHT, ..NodeLabel::default() }));
+
+        // The room for a loop is also kept below, so that the box stays in the middle.
+        let has_loop = flows.iter().any(|flow| flow.sender == *name && flow.target == *name);
+        let height = NODE_HEIGHT + if has_loop { 2.0 * LOOP_HEIGHT + LABEL_HEIGHT } else { 0.0 };
+        graph.set_node(*name, Some(NodeLabel { width, height, ..NodeLabel::default() }));
     }
-    for flow in flows {
-        let label =
-            EdgeLabel { width: 56.0, height: 18.0, labelpos: LabelPos::Center, ..EdgeLabel::default() };
+
+    for flow in flows.iter().filter(|flow| flow.sender != flow.target) {
+        let label = EdgeLabel {
+            width: LABEL_WIDTH,
+            height: LABEL_HEIGHT,
+            labelpos: LabelPos::Center,
+            ..EdgeLabel::default()
+        };
         graph.set_edge(flow.sender.as_str(), flow.target.as_str(), Some(label), None);
     }
     let options = LayoutOptions {
         rankdir: RankDir::LR,
         nodesep: 18.0,
         edgesep: 10.0,
-        ranksep: 110.0,
+        ranksep: 72.0,
         marginx: 16.0,
         marginy: 16.0,
         ..LayoutOptions::default()
@@ -189,7 +231,7 @@ fn route(sender: &NodeLabel, points: &[Point], target: &NodeLabel) -> Option<Vec
     let side = |node: &NodeLabel, border: &Point, towards: &Point, gap: f64| {
         Some(Point::new(
             node.x? + (node.width / 2.0 + gap).copysign(towards.x - node.x?),
-            node.y?.midpoint(border.y),
+            node.y? + (border.y - node.y?) * NODE_HEIGHT / node.height / 2.0,
         ))
     };
     Some(
@@ -200,6 +242,19 @@ fn route(sender: &NodeLabel, points: &[Point], target: &NodeLabel) -> Option<Vec
         ]
         .concat(),
     )
+}
+
+/// The path that leaves the top of a box and returns to it, and the centre of its label.
+fn self_loop(node: &NodeLabel) -> Option<(String, f64, f64)> {
+    let (x, bottom) = (node.x?, node.y? - NODE_HEIGHT / 2.0);
+    let (left, right, top) = (x - LOOP_WIDTH / 2.0, x + LOOP_WIDTH / 2.0, bottom - LOOP_HEIGHT);
+    let (bend, end) = (top + 10.0, bottom - ARROWHEAD_LENGTH);
+
+    let path = format!(
+        "M{right:.1},{bottom:.1} V{bend:.1} q0,-10 -10,-10 H{:.1} q-10,0 -10,10 V{end:.1}",
+        left + 10.0
+    );
+    Some((path, x, top))
 }
 
 /// A smooth path through all points, which is level at each of them.
@@ -218,12 +273,12 @@ mod tests {
     use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
-    use crate::stats::Traffic;
 
     fn flow(sender: impl ToString, target: impl ToString, failing: bool) -> Flow {
         let mut traffic = Traffic::default();
         traffic.rate = 1.0;
-        Flow { sender: sender.to_string(), target: target.to_string(), failing, denied: None, traffic }
+        let severity = failing.then_some(Severity::Critical);
+        Flow { sender: sender.to_string(), target: target.to_string(), severity, denied: None, traffic }
     }
 
     #[test]
@@ -235,7 +290,36 @@ mod tests {
             flow("news", "mail", false),
             flow("bank", "shop", false),
         ];
-        assert_eq!(failures(&flows, &["news"].into()), [("stock", ["blog", "shop"].into())].into());
+        let found = failures(&flows, &["news"].into(), &["stock"].into());
+        assert_eq!(found, [("stock", ["blog", "shop"].into())].into());
+    }
+
+    #[test]
+    fn a_few_errors_are_no_outage() {
+        let flows = [flow("shop", "stock", true)];
+        let states = |severity| {
+            let services = [("shop", None), ("stock", Some(severity))].map(|(name, severity)| Service {
+                name: name.to_owned(),
+                severity,
+                ..Service::default()
+            });
+            let map = layout(&flows, &services).unwrap();
+            map.nodes.iter().map(|node| node.state).collect::<Vec<_>>()
+        };
+
+        assert_eq!(states(Severity::Warning), ["", "errors"]);
+        assert_eq!(states(Severity::Critical), ["affected", "failing"]);
+    }
+
+    #[test]
+    fn the_arrow_of_a_service_to_itself_lies_above_its_box() {
+        let flows = [flow("shop", "shop", false)];
+        let services = [Service { name: "shop".to_owned(), ..Service::default() }];
+
+        let map = layout(&flows, &services).unwrap();
+
+        let (node, edge) = (&map.nodes[0], &map.edges[0]);
+        assert!(edge.y > LABEL_HEIGHT / 2.0 && edge.y + LABEL_HEIGHT / 2.0 < node.y - node.height / 2.0);
     }
 
     #[test]

@@ -4,21 +4,24 @@ use axum::http::StatusCode;
 use hub_types::access::AccessMode;
 use hub_types::time::Timestamp;
 use minijinja::{Value, context};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::api::Problem;
 use crate::chart::{DrawError, Line, TimeAxis, Tone, line_chart};
-use crate::filters::figure;
+use crate::filters::{figure, per_unit, rate_unit};
 use crate::map;
 use crate::request::PageRequest;
 
 /// The rate of a shorter step is mostly chance.
 const MIN_STEP_SECONDS: f64 = 10.0;
+/// From this latency on, its chart counts seconds.
+const MAX_CHART_MS: f64 = 4_000.0;
 
 /// The parts of `GET /stats` that are drawn.
 #[derive(Deserialize)]
 struct Stats {
     coverage: Coverage,
+    traffic: Traffic,
     series: Vec<Point>,
     flows: Vec<Flow>,
     services: Vec<Service>,
@@ -37,7 +40,7 @@ struct Point {
     backlog: Option<f64>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, Serialize)]
 pub(crate) struct Traffic {
     accepted: f64,
     delivered: f64,
@@ -46,11 +49,19 @@ pub(crate) struct Traffic {
     p95_ms: Option<f64>,
 }
 
+/// How badly deliveries fail.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Severity {
+    Warning,
+    Critical,
+}
+
 #[derive(Deserialize)]
 pub(crate) struct Flow {
     pub(crate) sender: String,
     pub(crate) target: String,
-    pub(crate) failing: bool,
+    pub(crate) severity: Option<Severity>,
     pub(crate) denied: Option<AccessMode>,
     pub(crate) traffic: Traffic,
 }
@@ -60,11 +71,13 @@ pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) mode: Option<String>,
     pub(crate) paused: bool,
+    pub(crate) severity: Option<Severity>,
+    pub(crate) unpolled_since: Option<Timestamp>,
     pub(crate) traffic: Traffic,
 }
 
-/// The statistics of one service or of all, in the range of the page's query, with `map` and `charts`; undefined if the person may
-/// not see them.
+/// The statistics of one service or of all, in the range of the page's query, with `map`, `charts` and the `unit` of rates;
+/// undefined if the person may not see them.
 pub(crate) async fn load(request: &PageRequest, service: Option<&str>) -> Result<Value, Problem> {
     let query = request.query().select(&["range"], service.map(|name| ("service", name)).as_slice());
     let Some(response) = request.get_optional_response(&format!("/api/v1/stats?{query}")).await? else {
@@ -72,11 +85,13 @@ pub(crate) async fn load(request: &PageRequest, service: Option<&str>) -> Result
     };
     let stats: Stats = response.parse()?;
     let range = request.query().get("range").unwrap_or("15m");
-    let charts = stats.charts(time_axis(range)).map_err(|error| {
+    let unit =
+        rate_unit(stats.services.iter().map(|service| service.traffic.rate).chain([stats.traffic.rate]));
+    let charts = stats.charts(time_axis(range), unit).map_err(|error| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "A chart cannot be drawn", &error.to_string())
     })?;
     Ok(
-        context! { range, charts, map => map::layout(&stats.flows, &stats.services), ..Value::from_serialize(response.body) },
+        context! { range, unit, charts, map => map::layout(&stats.flows, &stats.services), ..Value::from_serialize(response.body) },
     )
 }
 
@@ -89,15 +104,18 @@ fn time_axis(range: &str) -> TimeAxis {
 }
 
 impl Stats {
-    fn charts(&self, axis: TimeAxis) -> Result<Vec<Value>, DrawError> {
-        let is_busy =
-            self.series.iter().any(|point| point.seconds >= MIN_STEP_SECONDS && point.traffic.rate >= 1.0);
-        let (unit, seconds) = if is_busy { ("per second", 1.0) } else { ("per minute", 60.0) };
+    fn charts(&self, axis: TimeAxis, rate_unit: &str) -> Result<Vec<Value>, DrawError> {
+        let unit = if rate_unit == "min" { "per minute" } else { "per second" };
         let rate = |label, tone, count: fn(&Traffic) -> f64| {
             self.line(label, tone, |point| {
-                (point.seconds >= MIN_STEP_SECONDS).then(|| count(&point.traffic) * seconds / point.seconds)
+                let count = count(&point.traffic);
+                (point.seconds >= MIN_STEP_SECONDS).then(|| per_unit(count, count / point.seconds, rate_unit))
             })
         };
+
+        let is_slow = self.series.iter().any(|point| point.traffic.p95_ms >= Some(MAX_CHART_MS));
+        let (time_unit, unit_ms) = if is_slow { ("seconds", 1_000.0) } else { ("milliseconds", 1.0) };
+
         let charts = [
             (
                 "Messages",
@@ -110,8 +128,8 @@ impl Stats {
             ("Failed attempts", unit, vec![rate("failed", Tone::Bad, |traffic| traffic.failed)]),
             (
                 "Latency of attempts",
-                "milliseconds",
-                vec![self.line("p95", Tone::Main, |point| point.traffic.p95_ms)],
+                time_unit,
+                vec![self.line("p95", Tone::Main, |point| point.traffic.p95_ms.map(|ms| ms / unit_ms))],
             ),
             ("Backlog", "messages", vec![self.line("open", Tone::Main, |point| point.backlog)]),
         ];

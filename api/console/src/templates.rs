@@ -26,9 +26,11 @@ const FILES: &[(&str, &str)] = files![
     "sagas.html",
     "schedule.html",
     "schedules.html",
+    "search_parts.html",
     "service.html",
     "services.html",
     "sign_in.html",
+    "timeline.html",
     "topics.html",
     "traffic.html",
     "transaction.html",
@@ -58,6 +60,9 @@ pub(crate) fn load() -> Environment<'static> {
     templates.add_filter("shorten", filters::shorten);
     templates.add_filter("correlation_id", filters::correlation_id);
     templates.add_filter("pretty", hub_types::raw_json::pretty);
+    templates.add_filter("target_reason", |response: &str| {
+        hub_types::target_reason::from_response(response).unwrap_or_else(|| response.to_owned())
+    });
     templates.add_filter("sparkline", |values: Vec<f64>| {
         chart::sparkline(&values).map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))
     });
@@ -115,5 +120,27 @@ mod tests {
     fn all_templates_are_sound() {
         let templates = load();
         assert_eq!(templates.templates().count(), FILES.len());
+    }
+
+    #[test]
+    fn a_search_that_has_found_nothing_goes_on_until_it_is_stopped() {
+        let templates = load();
+        for name in ["messages.html", "sagas.html"] {
+            let render = |stop: &str| {
+                let asked = minijinja::context! { stop };
+                let data =
+                    minijinja::context! { searched_to => "2026-11-23T08:55:00Z", next => "cursor=c", asked };
+                templates.get_template(name).unwrap().render(data).unwrap()
+            };
+
+            let going_on = render("");
+            assert!(
+                going_on.contains("http-equiv=\"refresh\"") && going_on.contains("08:55:00"),
+                "{going_on}"
+            );
+
+            let stopped = render("1");
+            assert!(!stopped.contains("http-equiv") && stopped.contains("Keep searching"), "{stopped}");
+        }
     }
 }

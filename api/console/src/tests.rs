@@ -48,6 +48,18 @@ pub(crate) fn message(status: &str, reason: &str) -> Value {
     })
 }
 
+/// A group of three dead letters.
+pub(crate) fn group(reason: &str, target_reason: Option<&str>) -> Value {
+    let filter = json!({
+        "service": "orders", "message_type": "order.created", "reason": reason, "error": "target answered",
+        "target_reason": target_reason.unwrap_or("none"),
+    });
+    json!({
+        "service": "orders", "message_type": "order.created", "reason": reason, "error_message": "target answered",
+        "target_reason": target_reason, "count": 3, "example": "1", "newest": "2026-11-23T08:55:00Z", "filter": filter,
+    })
+}
+
 /// A first attempt with this result.
 pub(crate) fn attempt(mut result: Value) -> Value {
     result["number"] = json!(1);
@@ -231,13 +243,7 @@ fn after_a_recovery_the_participants_of_transactions_start_first() {
 
 #[test]
 fn letters_that_a_service_refused_for_good_are_sent_again_only_after_a_warning() {
-    let group = |reason: &str| {
-        json!({
-            "service": "orders", "reason": reason, "error_message": "target answered", "count": 3, "example": "1",
-            "newest": "2026-11-23T08:55:00Z",
-        })
-    };
-    let groups = json!({"items": [group("rejected"), group("exhausted")], "complete": true});
+    let groups = json!({"items": [group("rejected", None), group("exhausted", None)], "complete": true});
     for path in ["/ui/dead-letters", "/ui/services/orders"] {
         let api = api("/api/v1/dead-letters/groups", groups.clone())
             .route("/api/v1/dead-letters", get(|| async { Json(json!({"items": []})) }));
@@ -402,13 +408,77 @@ fn equal_attempts_share_a_line_and_a_timeout_leads_to_pull() {
 
 #[test]
 fn a_group_that_was_not_counted_to_its_end_says_so() {
-    let group = json!({"service": "orders", "reason": "exhausted", "error_message": "e", "count": 10_000, "example": "1", "newest": "2026-11-23T08:55:00Z"});
-    let api = api("/api/v1/dead-letters/groups", json!({"items": [group], "complete": false})).route(
-        "/api/v1/messages/1",
-        get(|| async { Json(json!({"attempts": [{"response": "out of stock"}]})) }),
-    );
+    let mut group = group("exhausted", Some("out of stock"));
+    group["count"] = json!(10_000);
+    let api = api("/api/v1/dead-letters/groups", json!({"items": [group], "complete": false}));
     let text = page(api, "/ui/services/orders");
     for expected in ["at least 10,000", "and all older ones", "out of stock"] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+}
+
+#[test]
+fn the_buttons_and_the_link_of_a_group_name_its_type_and_the_reason_of_the_target() {
+    let groups = json!({"items": [group("rejected", Some("no handler"))], "complete": true});
+
+    let text = page(api("/api/v1/dead-letters/groups", groups), "/ui/services/orders").replace("&#x27;", "'");
+
+    let command = "dead-letters discard --service orders --type order.created --dead-reason rejected --exact-error \
+                   'target answered' --target-reason 'no handler' --before ";
+    for expected in [command, "target_reason=no%20handler", "3 messages of the type order.created"] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+}
+
+/// The page of `orders`, whose statistics have this field.
+fn service_page_with(field: &str, value: Value, service: Option<Value>) -> String {
+    let traffic = json!({"accepted": 1, "delivered": 0, "failed": 0, "rate": 0.002});
+    let mut own = json!({"name": "orders", "paused": false, "traffic": traffic});
+    own[field] = value;
+    let stats = json!({
+        "coverage": {"start": "2026-11-23T08:50:00Z", "end": "2026-11-23T08:59:00Z", "nodes": []},
+        "traffic": traffic, "series": [], "flows_total": 1, "services": [own],
+        "flows": [{"sender": "orders", "target": "orders", "traffic": traffic}],
+    });
+
+    let mut api = api("/api/v1/stats", stats);
+    if let Some(service) = service {
+        api = api.route("/api/v1/services/orders", get(move || async move { Json(service) }));
+    }
+    page(api, "/ui/services/orders")
+}
+
+#[test]
+fn a_service_says_since_when_nobody_has_polled_and_has_its_buttons_first() {
+    let service = json!({"delivery": {"mode": "pull"}, "instances": []});
+
+    let text = service_page_with("unpolled_since", json!("2026-11-23T08:55:00Z"), Some(service));
+
+    let (top, rest) = text.split_once(r#"id="numbers""#).unwrap();
+    for expected in ["Nobody has polled", "08:55:00 UTC", ">Pause deliveries…<"] {
+        assert!(top.contains(expected), "{expected}: {top}");
+    }
+    assert!(rest.contains(">1 message<"), "{rest}");
+}
+
+#[test]
+fn a_deleted_topic_is_created_again_and_not_registered() {
+    let text = service_page_with("deleted_topic", json!(true), None);
+    assert!(text.contains("topics create orders") && !text.contains("services register"), "{text}");
+}
+
+#[test]
+fn a_topic_shows_how_far_a_backfill_has_got() {
+    let backfill = json!({
+        "job": 7, "since": "2026-11-23T08:55:00Z", "status": "running", "matched": 2_000, "done": 1_200, "skipped": 5,
+        "failed": 0, "holds_new_copies": true,
+    });
+    let topics =
+        json!({"items": [{"name": "news", "subscriptions": [{"service": "mail", "backfill": backfill}]}]});
+
+    let text = page(api("/api/v1/topics", topics), "/ui/topics");
+
+    for expected in [r#"max="2000" value="1205""#, "1,200 of 2,000, 5 skipped", "with an ordering key wait"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
 }

@@ -127,7 +127,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         ),
         "sendMessages" => (Some(SENDERS), &[BODY, STORE_WRITE, SEND, &[code::BATCH_REFUSED]]),
         "getMessage" | "getDeadLetter" => (Some(READERS), &[STORE, &[code::NO_MESSAGE]]),
-        "listMessages" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),
+        "listMessages" | "getTimeline" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),
         "cancelMessage" | "confirmMessage" | "discardMessage" | "discardDeadLetter" => {
             (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE])
         }
@@ -316,7 +316,7 @@ fn saga_spec(operation: &str) -> Option<OperationSpec> {
         &[code::TYPE_REFUSED, code::ACCESS_DENIED, code::RATE_LIMITED, code::TOO_MANY_SAGAS];
     let (scopes, codes): (_, &'static [&'static [Code]]) = match operation {
         "startSaga" => (COORDINATORS, &[BODY, STORE, CONTROL, CONTROL_WRITE, START]),
-        "listSagas" => (COORDINATORS, &[CONTROL]),
+        "listSagas" => (COORDINATORS, &[STORE, CONTROL]),
         "getSaga" => (COORDINATORS, &[STORE, CONTROL, &[code::NO_SAGA]]),
         "abortSaga" => (COORDINATORS, &[NO_BODY, STORE_WRITE, CONTROL, CONTROL_WRITE, CHANGE]),
         "eraseSaga" => (MESSAGE_OPERATORS, &[NO_BODY, STORE_WRITE, CONTROL, CHANGE, &[code::INVALID_FIELDS]]),

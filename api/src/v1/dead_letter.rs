@@ -2,6 +2,7 @@
 
 mod groups;
 
+pub(crate) use groups::exact_cause;
 pub use groups::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups};
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use axum::response::Response;
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Filter, Status};
-use hub_core::port::DeadLetterOutcome;
+use hub_core::port::{DeadLetterOutcome, StoreError};
 use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -65,6 +66,7 @@ pub struct DeadLetterView {
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
         ("reason" = Option<String>, Query, description = "Given up for this reason.", example = "exhausted"),
         ("error" = Option<String>, Query, description = "With exactly this `error_message`; `none`: without one."),
+        ("target_reason" = Option<String>, Query, description = "With exactly this `target_reason`; `none`: without one."),
         ("created_after" = Option<String>, Query, description = "Accepted at or after.", format = DateTime),
         ("created_before" = Option<String>, Query, description = "Accepted before.", format = DateTime),
         ("limit" = Option<u32>, Query, description = "1 to 500; default 50.", minimum = 1, maximum = 500),
@@ -73,11 +75,21 @@ pub struct DeadLetterView {
     responses((status = 200, description = "A page.", body = MessagePage)),
 )]
 async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
-    let (dead_reason, error) = groups::cause_filter(&mut params);
+    let cause = groups::CauseFilter::from_params(&mut params, &caller)?;
     let query = list_query(params, &caller, "service", Some(Status::DeadLetter))?;
-    let filter = Filter { dead_reason, error, ..query.filter };
-    let page = hub.store.list(&filter, query.after, query.limit);
-    let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+    let filter = Filter { dead_reason: cause.reason, error: cause.error, ..query.filter };
+
+    let deadline = hub.deadline();
+    let read = async {
+        let mut page = hub.store.list(&filter, query.after, query.limit).await?;
+        hub.store.load_last_attempts(&mut page.items, deadline).await?;
+        Ok::<_, StoreError>(page)
+    };
+    let mut page = hub.store_call(deadline, read).await.map_err(read_problem)?;
+
+    if let Some(wanted) = cause.target_reason {
+        page.items.retain(|record| record.target_reason().unwrap_or_default() == *wanted);
+    }
     page_response(&caller, &page)
 }
 

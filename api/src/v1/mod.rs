@@ -18,9 +18,11 @@ mod page;
 mod revocation;
 mod saga;
 mod schedule;
+mod search;
 pub mod service;
 pub(crate) mod session;
 mod stats;
+mod timeline;
 mod topic;
 pub mod transaction;
 mod transaction_lookup;
@@ -39,6 +41,7 @@ pub(crate) const PREFIX: &str = "/api/v1";
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .merge(message::routes())
+        .merge(timeline::routes())
         .merge(consumer::routes())
         .merge(dead_letter::routes())
         .merge(job::routes())

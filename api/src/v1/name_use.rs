@@ -61,11 +61,11 @@ pub(super) async fn check_new_topic(hub: &Hub, name: &ServiceName) -> Result<(),
 pub(super) async fn check_new_service(hub: &Hub, name: &ServiceName) -> Result<(), Problem> {
     // Services register whenever they start. That needs no read barrier, and no store.
     let local = hub.view.current();
-    if local.topic(name).is_none() && !local.deleted_topics.contains_key(name) {
+    if local.topic(name).is_none() && !was_topic(&local, name) {
         return Ok(());
     }
     let state = hub.read_control(true, hub.deadline()).await?;
-    if !state.deleted_topics.contains_key(name) {
+    if !was_topic(&state, name) {
         return Ok(());
     }
 
@@ -80,6 +80,12 @@ pub(super) async fn check_new_service(hub: &Hub, name: &ServiceName) -> Result<(
         work.join("; ")
     );
     Err(Problem::new(code::NAME_IN_USE, detail))
+}
+
+/// Whether the unused name was last a topic's. Of a deletion before the finished upgrade, only schedules can tell.
+fn was_topic(state: &State, name: &ServiceName) -> bool {
+    state.deleted_topics.contains_key(name)
+        || (!state.services.contains_key(name) && schedules(state, name, true).is_some())
 }
 
 /// Waits until a target has no open messages, or until the deadline is near. Returns how many are left.

@@ -15,8 +15,8 @@ const MAX_LIMIT: u32 = 1_000;
 
 /// Where a page starts, and how long it is.
 pub(crate) struct Pager<K> {
-    after: Option<K>,
-    limit: usize,
+    pub(crate) after: Option<K>,
+    pub(crate) limit: usize,
 }
 
 impl<K: FromStr + Display + Clone> Pager<K> {

@@ -39,6 +39,7 @@ const WAYS_IN: &[(&str, &str, &str)] = &[
 const READS: &[(&str, &str, &str)] = &[
     ("getMessage", "GET /messages/DEAD", "secret"),
     ("listMessages", "GET /messages", "secret"),
+    ("getTimeline", "GET /timeline?correlation_id=order-7", "secret"),
     ("getDeadLetter", "GET /dead-letters/DEAD", "secret"),
     ("listDeadLetters", "GET /dead-letters", "secret"),
     ("receiveMessages", "POST /services/NAME/receive", "secret"),
@@ -105,7 +106,7 @@ impl World {
             (None, "POST /services/register", r#"{"name": "NAME", "delivery": {"mode": "pull"}}"#),
             (None, "POST /messages", r#"{"target_service": "NAME", BODY}"#),
             (None, "PUT /schedules/NAME", SCHEDULE),
-            (Some("DEAD"), "POST /messages", "{MESSAGE}"),
+            (Some("DEAD"), "POST /messages", r#"{MESSAGE, "metadata": {"correlation_id": "order-7"}}"#),
             (Some("HELD"), "POST /messages?hold=true", r#"{MESSAGE, "check": {"path": "/check"}}"#),
             (Some("TRANSACTION"), "POST /transactions", r#"{"metadata": {"note": "secret"}}"#),
             (Some("SAGA"), "POST /sagas", SAGA),

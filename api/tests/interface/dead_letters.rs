@@ -1,9 +1,10 @@
 //! Dead letters.
 
 use hub_core::access::Scope;
+use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
-use hub_core::id::MessageId;
-use hub_core::message::{Record, Status};
+use hub_core::id::{MessageId, NodeId};
+use hub_core::message::{Attempt, Record, Status};
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness, admin, token};
@@ -137,7 +138,8 @@ async fn grouped_by_cause() {
     let error = "target answered 500 & more = 1";
     let largest = json!({
         "service": "stock", "reason": "exhausted", "error_message": error, "count": 3, "oldest": died, "newest": died,
-        "example": last, "filter": {"service": "stock", "reason": "exhausted", "error": error},
+        "message_type": "t", "target_reason": null, "example": last,
+        "filter": {"service": "stock", "reason": "exhausted", "error": error, "message_type": "t", "target_reason": "none"},
     });
     assert_eq!(items[0], largest);
     for group in items {
@@ -167,4 +169,72 @@ async fn unknown_causes_and_parameters_are_refused() {
     ] {
         harness.call(Call::get(&path).admin()).await.expect(400).rejected(code::BAD_REQUEST);
     }
+}
+
+/// Two fail validation, one of the same type has another reason, and one of another type has no handler.
+async fn with_mixed_causes() -> Harness {
+    let harness = Harness::new();
+    for (message_type, response) in [
+        ("created", r#"{"error": "Validation failed", "request": 1}"#),
+        ("created", r#"{"error": "Validation failed", "request": 2}"#),
+        ("created", "Validation failed twice"),
+        ("levelled", "no handler"),
+    ] {
+        let id = dead_letter(&harness, Some(("message_type", json!(message_type)))).await;
+        let mut records = harness.fakes.store.records.lock();
+        let record = records.get_mut(&id.parse::<MessageId>().unwrap()).unwrap();
+        record.attempts.push(Attempt {
+            number: 1,
+            node: NodeId(1),
+            instance: None,
+            started_at: record.message.created_at,
+            duration_ms: 1,
+            outcome: AttemptOutcome::Failed,
+            http_status: Some(500),
+            error_class: None,
+            response: Some(response.into()),
+        });
+    }
+    harness
+}
+
+async fn count_for_discard(harness: &Harness, filter: &Value) -> Value {
+    let job = json!({"action": "discard", "filter": filter, "dry_run": true});
+    harness.call(Call::post(&format!("{DEAD_LETTERS}/jobs")).admin().json(&job)).await.expect(200).json()["matched"].clone()
+}
+
+#[tokio::test]
+async fn a_job_on_a_group_takes_exactly_the_dead_letters_of_its_type_and_reason() {
+    let harness = with_mixed_causes().await;
+
+    let found = harness.call(Call::get(GROUPS).admin()).await.expect(200).json();
+    let groups = found["items"].as_array().unwrap();
+    assert_eq!(groups.iter().map(|group| group["count"].clone()).collect::<Vec<_>>(), [2, 1, 1]);
+    assert_eq!(groups[0]["target_reason"], "Validation failed");
+    for group in groups {
+        assert_eq!(count_for_discard(&harness, &group["filter"]).await, group["count"], "{group}");
+    }
+
+    assert_eq!(count_for_discard(&harness, &json!({"error_contains": "validation"})).await, 3);
+    let listed =
+        harness.call(Call::get(&format!("{DEAD_LETTERS}?target_reason=no+handler")).admin()).await.json();
+    assert_eq!(
+        (listed["items"].as_array().unwrap().len(), &listed["items"][0]["message_type"]),
+        (1, &json!("levelled"))
+    );
+}
+
+#[tokio::test]
+async fn a_caller_that_may_not_read_contents_learns_nothing_of_the_reasons() {
+    let harness = with_mixed_causes().await;
+    let tracker = token("support", &[Scope::MessagesTrack]);
+
+    for path in [GROUPS, DEAD_LETTERS] {
+        let body = harness.call(Call::get(path).token(&tracker)).await.expect(200).text();
+        assert!(!body.contains("Validation"), "{body}");
+    }
+    harness
+        .call(Call::get(&format!("{DEAD_LETTERS}?target_reason=no+handler")).token(&tracker))
+        .await
+        .rejected(code::SCOPE);
 }

@@ -107,6 +107,8 @@ pub struct FakeStore {
     pub lag: AtomicU64,
     /// Milliseconds by which the cluster's time, and so this store's, is ahead of the true date.
     pub ahead: AtomicI64,
+    /// How many messages `list` reads for one page.
+    pub scan_limit: Mutex<Option<usize>>,
     /// The audit log.
     pub audits: Mutex<BTreeMap<Uuid, audit::Record>>,
     /// Transactions that have ended.
@@ -153,6 +155,11 @@ impl FakeStore {
 
 const fn status(new: &NewMessage) -> Status {
     if new.hold.is_some() { Status::Held } else { Status::Pending }
+}
+
+fn has_correlation_id(record: &Record, id: &str) -> bool {
+    let metadata = record.message.metadata.as_deref().unwrap_or("{}");
+    serde_json::from_str::<serde_json::Value>(metadata).unwrap()["correlation_id"] == id
 }
 
 fn record(new: &NewMessage) -> Record {
@@ -228,13 +235,21 @@ impl MessageStore for FakeStore {
                     .error
                     .as_ref()
                     .is_none_or(|error| **error == *record.error_message.as_deref().unwrap_or_default())
-                && after.is_none_or(|cursor| message.id < cursor.0)
+                && filter.message_type.as_ref().is_none_or(|kind| *kind == message.message_type)
+                && filter.correlation_id.as_deref().is_none_or(|id| has_correlation_id(record, id))
         };
+
+        let mut unread =
+            records.values().rev().filter(|record| after.is_none_or(|at| record.message.id < at.0));
+        let scanned: Vec<&Record> =
+            unread.by_ref().take(self.scan_limit.lock().unwrap_or(usize::MAX)).collect();
+        let stopped_at = scanned.last().copied().filter(|_| unread.next().is_some());
+
         let mut items: Vec<Record> =
-            records.values().rev().filter(fits).take(limit as usize + 1).cloned().collect();
+            scanned.into_iter().filter(fits).take(limit as usize + 1).cloned().collect();
         let more = items.len() > limit as usize;
         items.truncate(limit as usize);
-        let next = items.last().filter(|_| more).map(|last| Cursor(last.message.id));
+        let next = items.last().filter(|_| more).or(stopped_at).map(|last| Cursor(last.message.id));
         Ok(Page { items, next })
     }
 
@@ -251,24 +266,19 @@ impl MessageStore for FakeStore {
             ..Filter::default()
         };
         let page = self.list(&filter, None, most).await?;
-        let mut groups: Vec<DeadGroup> = Vec::new();
-        for Record { message, error_message: error, dead_reason, processed_at, .. } in page.items {
-            let reason = dead_reason.unwrap();
-            let at = processed_at.unwrap();
-            let same = |group: &&mut DeadGroup| {
-                (&group.target, &group.reason, &group.error) == (&message.target, &reason, &error)
-            };
-            if let Some(group) = groups.iter_mut().find(same) {
-                group.count += 1;
-                (group.oldest, group.newest) = (group.oldest.min(at), group.newest.max(at));
-                continue;
-            }
-            let target = message.target;
-            let example = message.id;
-            groups.push(DeadGroup { target, reason, error, count: 1, oldest: at, newest: at, example });
-        }
-        groups.sort_by_key(|group| std::cmp::Reverse(group.count));
-        Ok(DeadGroups { groups, complete: page.next.is_none() })
+        let records = self.records.lock();
+        let groups = page.items.iter().map(|listed| &records[&listed.message.id]).map(|record| DeadGroup {
+            target: record.message.target.clone(),
+            reason: record.dead_reason.clone().unwrap(),
+            error: record.error_message.clone(),
+            message_type: record.message.message_type.clone(),
+            target_reason: record.target_reason(),
+            count: 1,
+            oldest: record.processed_at.unwrap(),
+            newest: record.processed_at.unwrap(),
+            example: record.message.id,
+        });
+        Ok(DeadGroups::new(groups.collect(), page.next.is_none()))
     }
 
     async fn cancel(&self, id: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
@@ -335,7 +345,7 @@ impl MessageStore for FakeStore {
     }
 
     async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
-        panic!("no request does this")
+        Ok(self.taken.lock().iter().map(|new| new.id).zip(1..).collect())
     }
 
     async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {

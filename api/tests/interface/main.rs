@@ -57,6 +57,7 @@ mod service_options;
 mod services;
 mod stats;
 mod teams;
+mod timeline;
 mod topics;
 mod transactions;
 mod unreleased;

@@ -149,3 +149,21 @@ async fn a_service_neither_gets_nor_reads_a_publication_that_the_check_missed() 
     harness.call(Call::get(&format!("/api/v1/messages/{late}")).token(&reader)).await.expect(404);
     harness.send(&format!("?resends={late}"), to_orders()).await.expect(409);
 }
+
+#[tokio::test]
+async fn a_publication_without_a_mark_is_not_resent_to_a_service_that_has_taken_the_name() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let id = send_unseen(&harness, "", json!({"topic": "orders"})).await;
+    {
+        // As version 0.3 has stored it.
+        let mut records = harness.fakes.store.records.lock();
+        let record = records.get_mut(&id.parse().unwrap()).unwrap();
+        record.message.extras = None;
+        record.status = Status::Cancelled;
+    }
+
+    harness.call(Call::delete(ORDERS).admin()).await.expect(204);
+    harness.call(register_orders().admin()).await.expect(201);
+
+    harness.send(&format!("?resends={id}"), json!({"target_service": "orders"})).await.expect(409);
+}

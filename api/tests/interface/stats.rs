@@ -67,6 +67,32 @@ async fn statistics_add_up_the_nodes_and_name_the_one_that_is_missing() {
 }
 
 #[tokio::test]
+async fn a_few_failed_attempts_are_a_warning_and_most_are_critical() {
+    let harness = with_traffic().await;
+    let flow = Flow { sender: "shop".parse().unwrap(), target: "stock".parse().unwrap() };
+    harness.stats.count_attempt(&flow, AttemptOutcome::Failed, None);
+    for _ in 0..9 {
+        harness.stats.count_attempt(&flow, AttemptOutcome::Delivered, None);
+    }
+
+    let stats = get(&harness, "").await;
+
+    assert_eq!(column(&stats["flows"], "/failing"), json!([true, true]));
+    assert_eq!(column(&stats["flows"], "/severity"), json!(["critical", "warning"]));
+}
+
+#[tokio::test]
+async fn a_deleted_topic_is_not_taken_for_a_missing_service() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    harness.call(Call::delete("/api/v1/topics/orders").admin()).await.expect(204);
+
+    let refusal = harness.send("", json!({"target_service": "orders"})).await.expect(404).text();
+
+    assert!(refusal.contains("message-hub topics create orders"), "{refusal}");
+    assert_eq!(get(&harness, "?service=orders").await["services"][0]["deleted_topic"], true);
+}
+
+#[tokio::test]
 async fn services_are_sorted_across_pages() {
     let harness = with_traffic().await;
     let first = get(&harness, "/services?sort=rate&limit=2").await;

@@ -121,3 +121,52 @@ async fn being_both_strict_and_subscribed_needs_topics_manage_whichever_comes_se
         }
     }
 }
+
+#[tokio::test]
+async fn since_needs_the_right_to_manage_topics_and_starts_one_job_however_often_it_is_repeated() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let since = || Call::put(SUBSCRIPTION).json(&json!({"since": "2026-11-22T00:00:00Z"}));
+    harness.call(since().token(&token("stock", &[Scope::TopicsSubscribe]))).await.rejected(code::SCOPE);
+
+    let manager = token("stock", &[Scope::TopicsSubscribe, Scope::TopicsManage]);
+    let first = harness.call(since().token(&manager)).await.expect(201).json();
+    let backfill = &first["backfill"];
+    assert_eq!((&backfill["status"], &backfill["holds_new_copies"]), (&json!("running"), &json!(true)));
+
+    assert_eq!(harness.call(since().token(&manager)).await.expect(200).json(), first);
+    assert_eq!(
+        &harness.call(Call::get(TOPIC).admin()).await.json()["subscriptions"][0]["backfill"],
+        backfill
+    );
+    let jobs = harness.call(Call::get("/api/v1/messages/jobs").admin()).await.expect(200).json();
+    assert_eq!(
+        (jobs["items"].as_array().unwrap().len(), &jobs["items"][0]["subscriber"]),
+        (1, &json!("stock"))
+    );
+}
+
+#[tokio::test]
+async fn a_dry_run_with_since_changes_nothing_and_says_whether_keys_arrive_in_order() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let body = json!({"since": "2026-11-22T00:00:00Z", "dry_run": true});
+    let in_order = async || {
+        let response = harness.call(Call::put(SUBSCRIPTION).admin().json(&body)).await.expect(200).json();
+        response["preview"]["in_order"].clone()
+    };
+
+    assert_eq!(in_order().await, true);
+    harness.call(Call::put(SUBSCRIPTION).admin()).await.expect(201);
+    assert_eq!(in_order().await, false);
+    assert_eq!(harness.call(Call::get("/api/v1/messages/jobs").admin()).await.json()["items"], json!([]));
+}
+
+#[tokio::test]
+async fn a_since_that_is_in_the_future_or_missing_or_no_time_is_refused() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+
+    for body in [json!({"since": "2099-01-01T00:00:00Z"}), json!({"since": "24h"}), json!({"dry_run": true})]
+    {
+        let response = harness.call(Call::put(SUBSCRIPTION).admin().json(&body)).await.expect(422);
+        assert_eq!(response.pointers(), ["/since"], "{body}");
+    }
+}

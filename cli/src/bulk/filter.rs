@@ -24,9 +24,15 @@ pub(crate) struct JobFilter {
     /// Only those of this type.
     #[arg(long = "type", value_name = "TYPE")]
     message_type: Option<String>,
-    /// Only those whose last error or its class contains this text, such as timeout.
+    /// Only those whose last error, its class, or the target's reason for a dead letter contains this text, such as timeout.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
+    /// Only dead letters with exactly this error; `none` for those without one.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    exact_error: Option<String>,
+    /// Only dead letters for which the target gave exactly this reason; `none` for those without one.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    target_reason: Option<String>,
     /// Only those whose target last answered with this HTTP status.
     #[arg(long, value_name = "STATUS")]
     http_status: Option<u16>,
@@ -67,6 +73,8 @@ impl JobFilter {
             ("sender", self.sender.as_ref().map(|name| json!(name.as_str()))),
             ("message_type", self.message_type.as_ref().map(|text| json!(text))),
             ("error_contains", self.error.as_ref().map(|text| json!(text))),
+            ("error", self.exact_error.as_ref().map(|text| json!(text))),
+            ("target_reason", self.target_reason.as_ref().map(|text| json!(text))),
             ("http_status", self.http_status.map(|status| json!(status))),
             (after, time(since.or(self.after))),
             (before, time(self.before)),

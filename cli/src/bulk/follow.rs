@@ -48,6 +48,7 @@ impl Job {
             "replay" => "replayed",
             "discard" => "discarded",
             "cancel" => "cancelled",
+            "backfill" => "copied",
             _ => "resent",
         };
         let skipped = match self.skipped {
@@ -119,7 +120,7 @@ pub(super) async fn follow(
     if job.has_succeeded() { Ok(()) } else { Err(Failure::Reported(Exit::Partial)) }
 }
 
-fn progress_bar() -> Result<ProgressBar, Failure> {
+pub(crate) fn progress_bar() -> Result<ProgressBar, Failure> {
     if !output::is_stderr_terminal() {
         return Ok(ProgressBar::hidden());
     }

@@ -42,6 +42,7 @@ pub(super) const ITEM: &[Column] = &[
     ("job", "/id"),
     ("action", "/action"),
     ("filter", "/filter"),
+    ("subscriber", "/subscriber"),
     ("rate", "/rate_per_second"),
     ("status", "/status"),
     ("waits for", "/waiting_for"),

@@ -5,6 +5,7 @@ mod follow;
 mod jobs;
 
 pub(crate) use filter::{JobFilter, JobOptions, JobRequest};
+pub(crate) use follow::progress_bar;
 pub(crate) use jobs::Jobs;
 
 use std::io::IsTerminal as _;

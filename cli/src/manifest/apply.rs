@@ -1,5 +1,6 @@
 //! `apply`: has the hub check a manifest, shows the difference, and makes the changes.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use hub_core::id::{ScheduleName, ServiceName};
@@ -88,6 +89,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         if !deletions.is_empty() && !args.yes {
             confirm_pruning()?;
         }
+        pause_while_subscribing(&client, &manifest, &registry, &mut changes).await;
         execute(&client, &changes).await?;
     }
     Ok(())
@@ -196,8 +198,41 @@ async fn warn_of_names_in_use(client: &Client, changes: &[PlannedChange]) {
     for PlannedChange { name, .. } in changes.iter().filter(is_new_topic) {
         if NameUse::read(client, name).await.is_ok_and(|found| found.has_work()) {
             output::note(&format!(
-                "warning: messages or sagas wait for {name}. The hub refuses the new topic, unless they are the publications of a deleted one"
+                "warning: messages or sagas wait for {name}. The hub refuses the new topic, unless they are the publications of a \
+                 deleted one. To publish them, first run: message-hub topics create {name} --force"
             ));
+        }
+    }
+}
+
+/// Publications that wait for a topic's return go out with its first subscription. A pause keeps them for the others, too.
+async fn pause_while_subscribing(
+    client: &Client,
+    manifest: &Manifest,
+    registry: &Registry,
+    changes: &mut [PlannedChange],
+) {
+    let topics: BTreeSet<_> =
+        manifest.services.values().flat_map(|entry| entry.subscriptions.keys()).collect();
+
+    for topic in topics {
+        if registry.topics.get(topic).is_some_and(|topic| topic.paused || !topic.subscriptions.is_empty()) {
+            continue;
+        }
+
+        let prefix = format!("{topic}/");
+        let mut subscriptions = changes
+            .iter_mut()
+            .filter(|change| change.kind == ResourceKind::Subscription && change.name.starts_with(&prefix));
+        let (Some(first), Some(last)) = (subscriptions.next(), subscriptions.next_back()) else { continue };
+
+        if NameUse::read(client, topic.as_str()).await.is_ok_and(|found| found.depth > 0) {
+            output::note(&format!(
+                "publications wait for {topic}, so it is paused until all subscriptions exist. If this command stops before \
+                 that, run it again, and then: message-hub services resume {topic}"
+            ));
+            first.calls.insert(0, Call::put(format!("/api/v1/services/{topic}/pause")));
+            last.calls.push(Call::put(format!("/api/v1/services/{topic}/resume")));
         }
     }
 }

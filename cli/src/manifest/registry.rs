@@ -53,6 +53,8 @@ pub(super) struct RegisteredInstance {
 pub(super) struct RegisteredTopic {
     name: ServiceName,
     pub(super) label: Option<String>,
+    #[serde(default)]
+    pub(super) paused: bool,
     pub(super) subscriptions: Vec<RegisteredSubscription>,
 }
 

@@ -11,7 +11,7 @@ use message_hub_client::{AcceptedView, Answer, Call, Client, MessageView, push_q
 use super::args::ClientArgs;
 use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
 use super::output::Column;
-use super::{Failure, Output, completers, note, time_args, unregistered};
+use super::{Failure, Output, completers, note, pages, time_args, unregistered};
 
 mod attempts;
 mod batches;
@@ -115,9 +115,12 @@ impl Cancel {
 struct List {
     #[command(flatten)]
     filter: Filter,
-    /// Only the open messages of this ordering key, head first. Needs --target, and allows no other filter.
+    /// Only the open messages of this ordering key, head first. Needs --target.
     #[arg(long, value_name = "KEY", requires = "target")]
     ordering_key: Option<String>,
+    /// With --ordering-key: all stored messages of the key, newest first. Allows the other filters.
+    #[arg(long, requires = "ordering_key")]
+    history: bool,
     /// Only created within this time, e.g. 1h.
     #[arg(long, value_parser = time_args::parse_seconds, conflicts_with = "created_after", value_name = "DURATION")]
     since: Option<u64>,
@@ -190,6 +193,16 @@ impl PageArgs {
             push_query(path, "cursor", cursor);
         }
     }
+
+    /// Shows this page of a list that the hub may have to search for, and returns how many items it has.
+    pub(super) async fn show_search(
+        &self,
+        client: &Client,
+        output: Output,
+        list: (&str, &[Column]),
+    ) -> Result<usize, Failure> {
+        pages::show_search(client, output, list, self.limit.into(), self.cursor.as_deref()).await
+    }
 }
 
 const LIST: &[Column] = &[
@@ -220,6 +233,7 @@ const ITEM: &[Column] = &[
     ("schedule", "/schedule/name"),
     ("scheduled for", "/schedule/scheduled_at"),
     ("ordering key", "/ordering_key"),
+    ("trace id", "/trace_id"),
     ("priority", "/priority"),
     ("retries", "/retry_count"),
     ("created", "/created_at"),
@@ -233,6 +247,7 @@ const ITEM: &[Column] = &[
     ("reason", "/reason"),
     ("dead since", "/dead_at"),
     ("error", "/error_message"),
+    ("target's reason", "/target_reason"),
     ("reply status", "/reply/status"),
     ("reply", "/reply/body"),
 ];
@@ -247,12 +262,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             show(output, &client.send(call).await?)
         }
         Command::Consumer(command) => consumer::run(&client, output, command).await,
-        Command::List(filter) => {
-            let response = client.send(Call::get(list_path(&filter))).await?;
-            output.page(&response.body, LIST)?;
-            unregistered::check_filter(&client, &response, filter.filter.target.as_ref()).await;
-            Ok(())
-        }
+        Command::List(list) => show_list(&client, output, &list).await,
         Command::Watch(watch) => watch.run(&client, output).await,
         Command::Resend(resend) => resend.run(&client, output).await,
         Command::Confirm { id } => resolve_held(&client, output, id, "confirm").await,
@@ -305,6 +315,18 @@ pub(super) fn show(output: Output, response: &Answer) -> Result<(), Failure> {
     attempts::show(message.attempts.as_deref().unwrap_or_default())
 }
 
+async fn show_list(client: &Client, output: Output, list: &List) -> Result<(), Failure> {
+    let count = list.page.show_search(client, output, (&list_path(list), LIST)).await?;
+
+    if let Some(target) = list.filter.target.as_ref().filter(|_| count == 0) {
+        unregistered::check(client, target).await;
+    }
+    if list.ordering_key.is_some() && !list.history && output.is_table() {
+        note("these are the open messages of the key; --history adds those that have ended");
+    }
+    Ok(())
+}
+
 fn list_path(list: &List) -> String {
     let mut path = list.filter.path();
     let since = list.since.map(|seconds| time_args::now().minus(Duration::from_secs(seconds)));
@@ -317,7 +339,9 @@ fn list_path(list: &List) -> String {
     if let Some(key) = &list.ordering_key {
         push_query(&mut path, "ordering_key", key);
     }
-    list.page.push(&mut path);
+    if list.history {
+        push_query(&mut path, "history", "true");
+    }
     path
 }
 
@@ -353,8 +377,8 @@ mod tests {
 
     #[test]
     fn filters_become_a_query() {
-        let args = parse(&["list", "--status", "dead_letter", "--target", "demo", "--limit", "7"]).unwrap();
+        let args = parse(&["list", "--status", "dead_letter", "--target", "demo"]).unwrap();
         let Command::List(filter) = args.command else { panic!("not list") };
-        assert_eq!(list_path(&filter), "/api/v1/messages?status=dead_letter&target_service=demo&limit=7");
+        assert_eq!(list_path(&filter), "/api/v1/messages?status=dead_letter&target_service=demo");
     }
 }

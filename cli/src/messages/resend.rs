@@ -1,7 +1,7 @@
 //! `messages resend`: sends messages that have ended again, as new ones.
 
 use hub_core::id::MessageId;
-use message_hub_client::{Call, Client, MessageStatus, MessageView, ResendError, ResendKind};
+use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, ResendError, ResendKind};
 
 use super::show_accepted;
 use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
@@ -61,10 +61,14 @@ impl Resend {
         }
         let request = message.to_input(ResendKind::Unchanged).map_err(Failure::failed)?;
         let body = serde_json::to_string(&request).map_err(Failure::failed)?;
-        // Only where it is needed: nodes before 0.4 refuse the parameter.
-        let query = if message.schedule.is_some() { format!("?resends={id}") } else { String::new() };
-        let call = Call::post(format!("/api/v1/messages{query}")).json(body).key(self.idempotency_key);
-        match client.send(call).await {
+        let send =
+            |path: String| client.send(Call::post(path).json(body.clone()).key(self.idempotency_key.clone()));
+
+        let mut response = send(format!("/api/v1/messages?resends={id}")).await;
+        if message.schedule.is_none() && response.as_ref().is_err_and(is_from_older_node) {
+            response = send("/api/v1/messages".to_owned()).await;
+        }
+        match response {
             Ok(response) => show_accepted(output, &response),
             Err(error) if message.copies.is_some() => {
                 Err(unregistered::publication_failure(&message.target_service, error))
@@ -72,6 +76,12 @@ impl Resend {
             Err(error) => Err(unregistered::send_failure(client, &message.target_service, error).await),
         }
     }
+}
+
+/// Nodes before 0.4 refuse the parameter `resends`.
+fn is_from_older_node(error: &Error) -> bool {
+    let detail = error.problem().and_then(|problem| problem.detail.as_deref());
+    detail.is_some_and(|detail| detail.contains("`resends` is not a known parameter"))
 }
 
 /// The way out for a dead letter that has expired, which `dead-letters replay` refuses.

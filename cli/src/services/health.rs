@@ -74,7 +74,24 @@ pub(super) async fn show_one(
     for instance in items(&mut health, "/instances").filter(|instance| instance.get("resting").is_none()) {
         set(instance, "resting", breaker_block_reason(&breaker));
     }
-    show_with_list(output, &health.to_string().into(), HEALTH, "/instances", CHECKS)
+    show_with_list(output, &health.to_string().into(), HEALTH, "/instances", CHECKS)?;
+
+    if service["delivery"]["mode"] == "pull" {
+        note_if_unpolled(client, name).await;
+    }
+    Ok(())
+}
+
+/// Says so if the messages of a service wait because nobody polls for them.
+pub(super) async fn note_if_unpolled(client: &Client, name: &ServiceName) {
+    let stats = fetch_optional(client, format!("/api/v1/stats?service={}", segment(name.as_str()))).await;
+    let own = stats["services"].as_array().into_iter().flatten().find(|one| one["name"] == name.as_str());
+
+    if let Some(since) = own.and_then(|own| own["unpolled_since"].as_str()) {
+        output::note(&format!(
+            "nobody has polled for the messages of {name} since {since}: start its consumer"
+        ));
+    }
 }
 
 /// Shows the health of all services on a page. `cursor` is where it begins.

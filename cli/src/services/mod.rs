@@ -4,7 +4,7 @@ use bytes::Bytes;
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{InstanceId, ServiceName};
-use message_hub_client::{Call, push_query, segment};
+use message_hub_client::{Call, Client, push_query, segment};
 
 use super::args::ClientArgs;
 use super::messages::PageArgs;
@@ -246,7 +246,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Routes(_) => show_with_list(output, &response.body, ROUTE, "/instances", ROUTES),
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
-        Command::Backlog(_) => output.item(&response.body, BACKLOG),
+        Command::Backlog(service) => show_backlog(&client, output, &service.name, &response.body).await,
         Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
@@ -325,6 +325,20 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::BlockedKeys(service) => Call::get(service_path(&service.name, "/blocked-keys")),
         Command::Secret(secret) => secret.call()?,
     })
+}
+
+async fn show_backlog(
+    client: &Client,
+    output: Output,
+    name: &ServiceName,
+    body: &Bytes,
+) -> Result<(), Failure> {
+    output.item(body, BACKLOG)?;
+
+    if output.is_table() && output::parse(body)?["depth"] != 0 {
+        health::note_if_unpolled(client, name).await;
+    }
+    Ok(())
 }
 
 fn show_blocked_keys(output: Output, name: &ServiceName, body: &Bytes) -> Result<(), Failure> {

@@ -91,6 +91,7 @@ async fn a_rule_stops_copies_the_runs_of_schedules_and_resends() -> anyhow::Resu
     assert_eq!(publish().await?["copies"][0]["target_service"], "mail");
     user.succeed("access set orders --subscriber billing").await?;
     assert_eq!(publish().await?["copies"], json!([]));
+    assert_eq!(user.succeed("topics get orders").await?["subscriptions"][0]["denied"], true);
 
     user.succeed("schedules set often --every 1s --sender cron --target billing --type tick").await?;
     user.succeed("access set billing --sender cron=close").await?;
@@ -100,7 +101,9 @@ async fn a_rule_stops_copies_the_runs_of_schedules_and_resends() -> anyhow::Resu
     })
     .await?;
 
-    user.succeed("access set orders --no-senders").await?;
+    let replaced =
+        user.command("access set orders --no-senders").env("MESSAGE_HUB_URL", user.url).output().await?;
+    assert!(String::from_utf8(replaced.stderr)?.contains("who may subscribe; now everyone may"));
     let (_, job) = user.run("messages resend --service orders --yes --reason test").await?;
     assert_eq!([&job["done"], &job["failed"]], [0, 2], "{job}");
     assert_eq!(user.succeed("access denials").await?.as_array().map(Vec::len), Some(4));

@@ -407,6 +407,11 @@ async fn sagas_and_schedules(api: &Contract, url: &str, name: &str) -> anyhow::R
     {
         call(409, Method::POST, &format!("{saga}/{action}"), body).await?;
     }
+    let timeline = saga.replace("sagas/", "timeline?correlation_id=saga:");
+    for path in [timeline.as_str(), "/api/v1/sagas?status=ended"] {
+        let found = call(200, Method::GET, path, None).await?;
+        assert!(found.to_string().contains(r#""status":"completed""#), "{path}: {found}");
+    }
     call(200, Method::DELETE, &format!("{saga}/content"), None).await?;
 
     let schedule = format!("/api/v1/schedules/{name}");

@@ -241,9 +241,52 @@ async fn the_advice_of_a_refused_resend_leads_to_a_new_message() -> anyhow::Resu
     let published = ledger.post(202, "messages", publication).await?;
     let id = published["id"].as_str().context("no id")?;
     ledger.run("topics delete news").await?;
+    let send = ledger.run("messages send --sender bank --target news --type t --content 1").await;
+    let refusal = send.err().context("not refused")?.to_string();
+    assert!(refusal.contains(": message-hub topics create news"), "{refusal}");
     follow_advice(id).await?;
     ledger.run(&format!("messages resend {id}")).await?;
 
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resend_by_id_does_not_reach_a_topic_that_has_taken_the_name() -> anyhow::Result<()> {
+    let mut ledger = StrictService::start().await?;
+    let id = ledger.send_and_receive(update(1, "priority", 4)).await?;
+    ledger.post(200, &format!("messages/{id}/ack"), json!({})).await?;
+    ledger.run("services deregister ledger --yes").await?;
+    ledger.run("topics create ledger").await?;
+
+    let refusal = ledger.run(&format!("messages resend {id}")).await.err().context("not refused")?;
+
+    ensure!(refusal.to_string().contains("a topic has that name now"), "{refusal}");
+    ledger.node.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apply_gives_the_waiting_publications_of_a_returning_topic_to_all_its_subscribers()
+-> anyhow::Result<()> {
+    let mut ledger = StrictService::start().await?;
+    let subscriber =
+        |number| format!("  s{number}: {{delivery: {{mode: pull}}, subscriptions: {{news: {{}}}}}}\n");
+    let services: String = (0..20).map(subscriber).collect();
+    std::fs::write(ledger.folder.path().join("hub.yaml"), format!("topics: [news]\nservices:\n{services}"))?;
+    ledger.run("apply -f DIR/hub.yaml").await?;
+    ledger.run("services pause news").await?;
+    let event = json!({"sender_service": "bank", "topic": "news", "message_type": "t", "content": 1});
+    let id = ledger.post(202, "messages", event).await?["id"].as_str().context("no id")?.to_owned();
+    ledger.run("topics delete news --yes --force").await?;
+
+    ledger.run("apply -f DIR/hub.yaml").await?;
+
+    let copies = until("it is fanned out", async || {
+        let shown = ledger.get(&format!("messages/{id}")).await?;
+        shown["copies"].as_array().map(Vec::len).context("not yet")
+    });
+    ensure!(copies.await? == 20);
     ledger.node.stop().await;
     Ok(())
 }

@@ -354,6 +354,7 @@ async fn run_case(case: &Case, count: usize) -> Option<suite::CaseResult> {
     let harness = Harness {
         store: through.clone(),
         transactions: queue.clone(),
+        backfills: queue.clone(),
         consumers: queue.clone(),
         audit: through,
         queue,

@@ -29,7 +29,10 @@ pub use hub_types::message::{
 pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::resend::{ResendError, ResendKind};
 pub use hub_types::time::Timestamp;
-pub use hub_types::topic::{SubscriptionInput, SubscriptionView, TopicInput, TopicPage, TopicView};
+pub use hub_types::topic::{
+    BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput, SubscriptionView, TopicInput,
+    TopicPage, TopicView,
+};
 pub use messages::{MessageError, Messages};
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};

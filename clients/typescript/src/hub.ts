@@ -120,8 +120,15 @@ export class Hub {
     await this.call("PUT", path("topics", topic));
   }
 
-  /** Subscribes this service to a topic, or replaces its filters. */
-  async subscribe(topic: string, filters: Schemas["SubscriptionInput"] = {}): Promise<void> {
+  /**
+   * Subscribes this service to a topic, or replaces its filters.
+   *
+   * With `since`, it also gets the stored publications from that time on that it has not had.
+   */
+  async subscribe(
+    topic: string,
+    filters: Omit<Schemas["SubscriptionInput"], "since" | "dry_run"> & { since?: Date | string } = {},
+  ): Promise<void> {
     await this.call("PUT", path("topics", topic, "subscriptions", this.service), filters);
   }
 

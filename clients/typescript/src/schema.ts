@@ -245,6 +245,62 @@ export interface components {
        */
       target: string;
     };
+    /** @description What a backfill would do now. */
+    BackfillPreview: {
+      /** @description True for a new subscription: each ordering key arrives in order. An existing one gets what it lacks at the end of each key. */
+      in_order: boolean;
+      /** @description True if it would start nothing, because the last backfill reaches as far back. */
+      is_repeat: boolean;
+      /**
+       * Format: int64
+       * @description How many publications it would copy, counted up to 10,000.
+       */
+      matched: number;
+      /** @description Whether there may be more than were counted. */
+      more: boolean;
+      /**
+       * Format: int64
+       * @description How many others it would skip, because they have expired or are erased.
+       */
+      skipped: number;
+    };
+    /** @description The job that gives a subscriber earlier publications. */
+    BackfillView: {
+      /**
+       * Format: int64
+       * @description How many it has copied.
+       */
+      done: number;
+      /**
+       * Format: int64
+       * @description How many were gone before their turn: retention has overtaken the job, or a changed filter or rule excludes them.
+       */
+      failed: number;
+      /** @description Whether the copies of new publications with an ordering key still wait for it. */
+      holds_new_copies: boolean;
+      /**
+       * Format: int64
+       * @description Its number among the jobs on messages.
+       */
+      job: number;
+      /**
+       * Format: int64
+       * @description How many publications the subscriber lacked; null until they are counted.
+       */
+      matched: number | null;
+      /**
+       * Format: date-time
+       * @description It takes the publications that were accepted at this time or later.
+       */
+      since: string;
+      /**
+       * Format: int64
+       * @description How many had expired, or were erased.
+       */
+      skipped: number;
+      /** @description `running`, `waiting` for room in the subscriber's backlog, `stopping`, `stopped` or `finished`. */
+      status: string;
+    };
     /**
      * @description The limit of a backlog.
      * @enum {string}
@@ -959,6 +1015,8 @@ export interface components {
        * @example could not connect to the target
        */
       error: string;
+      /** @description `message_type`. */
+      message_type: string;
       /**
        * @description `reason`.
        * @example exhausted
@@ -966,8 +1024,10 @@ export interface components {
       reason: components["schemas"]["DeadReason"] | string;
       /** @description `service`. */
       service: string;
+      /** @description `target_reason`; left out if the caller may not read contents. */
+      target_reason?: string | null;
     };
-    /** @description Dead letters for one service that have the same cause. */
+    /** @description Dead letters for one service that have the same type and cause. */
     DeadLetterGroup: {
       /**
        * Format: int64
@@ -984,8 +1044,10 @@ export interface components {
        * @description One of them, as an example: the message that was accepted last.
        */
       example: string;
-      /** @description The parameters with which `GET /dead-letters` lists exactly this group. */
+      /** @description The parameters with which `GET /dead-letters` lists exactly this group. As the filter of a job, they take exactly this group. */
       filter: components["schemas"]["DeadLetterFilter"];
+      /** @description Their type. */
+      message_type: string;
       /**
        * Format: date-time
        * @description When the last of them did.
@@ -1003,6 +1065,11 @@ export interface components {
       reason: components["schemas"]["DeadReason"] | string;
       /** @description The service that they were for. */
       service: string;
+      /**
+       * @description What the target has said in its last response or nack; null if nothing, or if the caller may not read contents.
+       * @example validation failed
+       */
+      target_reason: string | null;
     };
     /** @description Dead letters, grouped. */
     DeadLetterGroups: {
@@ -1413,6 +1480,8 @@ export interface components {
       failing: boolean;
       /** @description A service or, for the copies of publications, their topic. */
       sender: string;
+      /** @description Set if it is `failing`: `warning` if the only reason is that some attempts failed, fewer than half; otherwise `critical`. */
+      severity?: components["schemas"]["Severity"] | string | null;
       /** @description A service or a topic. */
       target: string;
       /** @description The whole period. */
@@ -1732,7 +1801,7 @@ export interface components {
      * @description What a job does with each message.
      * @enum {string}
      */
-    JobAction: "replay" | "discard" | "cancel" | "resend" | "erase";
+    JobAction: "replay" | "discard" | "cancel" | "resend" | "erase" | "backfill";
     /** @description Messages that a job leaves alone for one reason. */
     JobExclusion: {
       /**
@@ -1774,7 +1843,12 @@ export interface components {
        * @description Dead letters only: dead since before this time.
        */
       died_before?: string | null;
-      /** @description Their `error_message`, or the `error_class` of their last attempt, contains this text. Upper and lower case do not matter. */
+      /** @description Dead letters only: with exactly this `error_message`; `none`: without one. */
+      error?: string | null;
+      /**
+       * @description Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead letter contains this text.
+       *     Upper and lower case do not matter.
+       */
       error_contains?: string | null;
       /**
        * Format: int32
@@ -1796,6 +1870,8 @@ export interface components {
        *     `cancelled`, `expired` or `discarded`.
        */
       status?: components["schemas"]["MessageStatus"] | string | null;
+      /** @description Dead letters only: with exactly this `target_reason`; `none`: without one. */
+      target_reason?: string | null;
     };
     /**
      * @description A job for many messages. The fields are parsed one by one, so that every mistake is reported.
@@ -1882,7 +1958,7 @@ export interface components {
       ended_at?: string | null;
       /**
        * Format: int64
-       * @description Messages that the store refused for good.
+       * @description Messages that the store refused for good, or that retention deleted before a backfill got to them.
        */
       failed: number;
       /** @description Which messages it takes. */
@@ -1929,6 +2005,8 @@ export interface components {
       status: components["schemas"]["JobStatus"] | string;
       /** @description Who stopped it. */
       stopped_by?: string | null;
+      /** @description The service that gets the copies of a backfill. */
+      subscriber?: string | null;
       /** @description The service that it waits for. */
       waiting_for?: string | null;
     };
@@ -2134,6 +2212,12 @@ export interface components {
       items: components["schemas"]["MessageView"][];
       /** @description Where the next page starts; null at the end. */
       next_cursor: string | null;
+      /**
+       * Format: date-time
+       * @description Present if the search ran out of time before the page was full: it has covered the messages back to this time. It goes on
+       *     at `next_cursor`.
+       */
+      searched_to?: string | null;
     };
     /**
      * @description The state of a message.
@@ -2256,10 +2340,14 @@ export interface components {
        * @example delivered
        */
       status: components["schemas"]["MessageStatus"] | string;
+      /** @description What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden. */
+      target_reason?: string | null;
       /** @description Target service. */
       target_service: string;
       /** @description The topic, if this is a subscriber's copy of a publication. */
       topic?: string | null;
+      /** @description The id of its trace, if it was sent with a `traceparent` or the hub records traces. */
+      trace_id?: string | null;
       waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
     /** @description One minute's traffic. */
@@ -3059,13 +3147,20 @@ export interface components {
        */
       timeout_seconds?: number | null;
     };
-    /** @description An open saga in a list. */
+    /** @description A saga in a list. */
     SagaItem: {
+      /** @description Why it compensates, or has compensated. */
+      cause?: components["schemas"]["SagaCause"] | string | null;
       /**
        * Format: date-time
        * @description When it started.
        */
       created_at: string;
+      /**
+       * Format: date-time
+       * @description When it ended.
+       */
+      ended_at?: string | null;
       /**
        * Format: uuid
        * @description Its id.
@@ -3076,8 +3171,8 @@ export interface components {
       /** @description The subject of the token that started it. */
       owner: string;
       /** @description Its state. */
-      status: components["schemas"]["OpenSagaStatus"] | string;
-      /** @description The step at which it is. */
+      status: components["schemas"]["SagaStatus"] | string;
+      /** @description The step at which it is, or at which it ended. */
       step: string;
       /** @description Why it is stuck. */
       stuck_reason?: components["schemas"]["SagaStuckReason"] | string | null;
@@ -3085,7 +3180,7 @@ export interface components {
       target_service: string;
       /**
        * Format: date-time
-       * @description When it last moved, or became stuck.
+       * @description When it last moved, became stuck, or ended.
        */
       updated_at: string;
     };
@@ -3155,12 +3250,18 @@ export interface components {
       /** @description The name of the step. */
       step: string;
     };
-    /** @description A page of open sagas, oldest first. */
+    /** @description A page of sagas. */
     SagaPage: {
       /** @description The sagas. */
       items: components["schemas"]["SagaItem"][];
       /** @description Where the next page starts; null at the end. */
       next_cursor: string | null;
+      /**
+       * Format: date-time
+       * @description Present if the search ran out of time before the page was full: it has covered the sagas that started since this time. It
+       *     goes on at `next_cursor`.
+       */
+      searched_to?: string | null;
     };
     /**
      * @description Whether a message does a step of a saga, or undoes it.
@@ -3201,6 +3302,11 @@ export interface components {
      * @enum {string}
      */
     SagaStatus: "running" | "compensating" | "stuck" | "completed" | "compensated";
+    /**
+     * @description The state of a saga, or `ended` for both final states.
+     * @enum {string}
+     */
+    SagaStatusFilter: "running" | "compensating" | "stuck" | "completed" | "compensated" | "ended";
     /** @description A step of a saga. */
     SagaStepInput: {
       /** @description The message that does the step. */
@@ -3534,6 +3640,8 @@ export interface components {
        * @description Its dead letters now; null while the store does not answer.
        */
       dead_letters: number | null;
+      /** @description True if the name is that of a topic that was deleted. */
+      deleted_topic?: boolean;
       /** @description As for a flow, but with the messages of all senders. */
       failing: boolean;
       /** @description `push`, `pull` or `topic`; absent if it is not registered. */
@@ -3547,12 +3655,20 @@ export interface components {
       oldest_due_seconds: number | null;
       /** @description Whether its deliveries are paused. */
       paused: boolean;
+      /** @description As for a flow, but with the messages of all senders. */
+      severity?: components["schemas"]["Severity"] | string | null;
       /** @description New messages a second, in up to 16 parts of the period; empty if there were none. */
       sparkline: number[];
       /** @description Its health; absent if it is not registered. */
       status?: components["schemas"]["ServiceStatus"] | string | null;
       /** @description The whole period. */
       traffic: components["schemas"]["TrafficStats"];
+      /**
+       * Format: date-time
+       * @description Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds: since when nobody
+       *     has polled.
+       */
+      unpolled_since?: string | null;
     };
     /** @description A page of services with their traffic. */
     ServiceStatsPage: {
@@ -3813,6 +3929,8 @@ export interface components {
      *     }
      */
     SubscriptionInput: {
+      /** @description With `since`: only count the publications, and change nothing. */
+      dry_run?: boolean | null;
       /** @description Names the manifest that manages it. If left out, an existing subscription keeps its label. */
       label?: string | null;
       /** @description Patterns of message types, in which `*` stands for any characters; all types if empty. */
@@ -3821,9 +3939,28 @@ export interface components {
       metadata?: {
         [key: string]: string[];
       };
+      /**
+       * Format: int32
+       * @description With `since`: the maximum rate of the backfill; default 1,000.
+       */
+      rate_per_second?: number | null;
+      /**
+       * Format: date-time
+       * @description Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or later, unless it has
+       *     had them. Needs the scope `topics:manage`.
+       */
+      since?: string | null;
     };
     /** @description The subscription of a service to a topic. */
     SubscriptionView: {
+      backfill?: components["schemas"]["BackfillView"] | null;
+      /** @description True if the topic's access rule does not allow the subscriber, which then gets no copies. */
+      denied?: boolean;
+      /**
+       * Format: date-time
+       * @description Set if the request's `since` reaches further back than the history. Publications before this time are deleted.
+       */
+      history_since?: string | null;
       /** @description Names the manifest that manages it. */
       label?: string | null;
       /** @description Patterns of the message types that it gets; all types if empty. */
@@ -3832,6 +3969,7 @@ export interface components {
       metadata: {
         [key: string]: string[];
       };
+      preview?: components["schemas"]["BackfillPreview"] | null;
       /** @description The subscriber. */
       service: string;
     };
@@ -3847,6 +3985,38 @@ export interface components {
        * @example delivered
        */
       status: components["schemas"]["MessageStatus"] | string;
+    };
+    /** @description A message, a saga or a transaction. The field that `kind` names has it, and a copy is in `message`. */
+    TimelineEntry: {
+      /**
+       * Format: date-time
+       * @description When it began.
+       */
+      at: string;
+      /** @description What it is. */
+      kind: components["schemas"]["TimelineKind"] | string;
+      message?: components["schemas"]["MessageView"] | null;
+      saga?: components["schemas"]["SagaItem"] | null;
+      transaction?: components["schemas"]["TransactionItem"] | null;
+      /**
+       * Format: uuid
+       * @description The transaction that the message has joined, if that is in the timeline.
+       */
+      transaction_id?: string | null;
+    };
+    /**
+     * @description What an entry of a timeline is. `copy`: a subscriber's copy of a publication.
+     * @enum {string}
+     */
+    TimelineKind: "transaction" | "saga" | "message" | "copy";
+    /** @description Everything with one correlation id. */
+    TimelineView: {
+      /** @description Oldest first. A saga or a transaction comes before its messages, and a publication before its copies. */
+      items: components["schemas"]["TimelineEntry"][];
+      /** @description True if older messages may be left out. The list of messages has them all. */
+      more_messages: boolean;
+      /** @description True if the search for transactions that have ended ran out of time. */
+      more_transactions: boolean;
     };
     /**
      * @description A topic to create.
@@ -3905,7 +4075,7 @@ export interface components {
       failed: number;
       /**
        * Format: double
-       * @description The 95th percentile of the attempts' durations, estimated from a histogram; null without attempts.
+       * @description The 95th percentile of the attempts' durations, estimated from a histogram, and at most the longest; null without attempts.
        */
       p95_ms: number | null;
       /**
@@ -4171,6 +4341,7 @@ export interface components {
       | "consumer"
       | "ordering_key"
       | "fan_out"
+      | "backfill"
       | "operator";
     /** @description What a message waits for. */
     WaitingFor: {
@@ -4183,7 +4354,7 @@ export interface components {
       explanation: string;
       /**
        * @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`,
-       *     `fan_out`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
+       *     `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
        *     `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
        *     For a participant also `transactions_resume`.
        * @example circuit_breaker

@@ -11,7 +11,7 @@ use crate::job::Job;
 pub(super) fn apply(state: &mut State, command: &JobCommand) -> Result<CachedReply, Refusal> {
     match command {
         JobCommand::Begin(spec) => {
-            check_formats(state, spec.action.formats())?;
+            check_formats(state, spec.formats())?;
             spec.check().map_err(invalid)?;
             state.jobs.begin((**spec).clone()).map(CachedReply::Job).ok_or(Refusal::TooManyJobs)
         }

@@ -3,6 +3,7 @@
 
 mod access;
 mod archive;
+mod backfills;
 mod breaker_command;
 mod breakers;
 mod command;

@@ -17,7 +17,7 @@ use crate::registry::{Pause, Service};
 use crate::saga::Sagas;
 use crate::schedule::{Firing, Schedule};
 use crate::time::Timestamp;
-use crate::topic::Subscription;
+use crate::topic::{Backfill, Subscription};
 use crate::transaction::{TransactionId, Transactions};
 
 /// Members, services, breakers, transactions, sagas, schedules and jobs at one log index.
@@ -38,6 +38,9 @@ pub struct State {
     /// The subscriptions of each topic that has any, by subscriber.
     #[serde(default)]
     pub subscriptions: OrdMap<ServiceName, OrdMap<ServiceName, Arc<Subscription>>>,
+    /// The backfills of each topic that has any, by subscriber.
+    #[serde(default)]
+    pub backfills: OrdMap<ServiceName, OrdMap<ServiceName, Backfill>>,
     /// The unused names that were last those of topics, with the time of the deletion. What waits under them is publications.
     /// Recorded from [`Formats::V0_4`] on.
     #[serde(default)]

@@ -9,9 +9,10 @@ use std::time::Duration;
 use super::{Formats, State};
 use crate::delivery::{DeadReason, SettleOutcome, Settlement};
 use crate::id::ServiceName;
-use crate::message::NewMessage;
+use crate::message::{NewMessage, Record};
 use crate::port::Claimed;
 use crate::time::Timestamp;
+use crate::topic;
 
 /// How long a publication waits after a node has claimed it that does not know its topic yet.
 const LAG_BACKOFF: Duration = Duration::from_secs(1);
@@ -48,6 +49,17 @@ impl State {
         if self.formats >= Formats::V0_4 {
             message.extras_mut().topic_as_of = Some(self.clock.as_millis());
         }
+    }
+
+    /// Whether a message was accepted as a publication. One from before the finished upgrade has no mark: it was fanned out, or
+    /// is older than the deletion of its topic. Needs the last attempt.
+    #[must_use]
+    pub fn is_publication(&self, record: &Record) -> bool {
+        let message = &record.message;
+        let deleted_at = self.replaced_topics.get(&message.target);
+
+        topic::is_publication(record)
+            || deleted_at.is_some_and(|deleted_at| message.created_at <= *deleted_at)
     }
 
     /// Why the present owner of a name must not get a publication, or a message without that mark; `None` if it may.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::ServiceName;
-use crate::topic::Subscription;
+use crate::job::JobId;
+use crate::topic::{BackfillPhase, BackfillRequest, Subscription};
 
 /// A command about a topic. Needs [`Formats::V0_3`](super::Formats::V0_3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,28 @@ pub enum TopicCommand {
         service: ServiceName,
         /// Its filters.
         subscription: Arc<Subscription>,
+    },
+    /// Like `Subscribe`, and starts a backfill unless it is a repeat. Needs [`Formats::V0_4`](super::Formats::V0_4).
+    SubscribeSince {
+        /// The topic.
+        topic: ServiceName,
+        /// The subscriber.
+        service: ServiceName,
+        /// Its filters.
+        subscription: Arc<Subscription>,
+        /// The backfill.
+        request: Box<BackfillRequest>,
+    },
+    /// Ends a phase of a backfill whose job has ended. Has no effect on another job or phase. Replies with `Done`.
+    EndBackfillPhase {
+        /// The topic, which may be deleted.
+        topic: ServiceName,
+        /// The subscriber.
+        service: ServiceName,
+        /// The job of the backfill.
+        job: JobId,
+        /// The phase.
+        phase: BackfillPhase,
     },
     /// Removes a subscription. Replies with `Done`.
     Unsubscribe {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::requests::CachedReply;
-use super::{Formats, Refusal, Registration, State, TopicCommand, decisions, services};
+use super::{Formats, Refusal, Registration, State, TopicCommand, backfills, decisions, services};
 use crate::id::ServiceName;
 use crate::registry::{Service, check_subscription};
 use crate::time::Timestamp;
@@ -22,6 +22,12 @@ impl State {
         self.services.get(name).filter(|service| service.is_topic())
     }
 
+    /// The subscription of a service to a topic.
+    #[must_use]
+    pub fn subscription(&self, topic: &ServiceName, service: &ServiceName) -> Option<&Arc<Subscription>> {
+        self.subscriptions.get(topic)?.get(service)
+    }
+
     /// The messages to this name up to that time are publications; `None` if it never was a topic's.
     #[must_use]
     pub fn publications_until(&self, name: &ServiceName) -> Option<Timestamp> {
@@ -34,27 +40,37 @@ impl State {
 
 pub(super) fn apply(state: &mut State, command: &TopicCommand) -> Result<CachedReply, Refusal> {
     services::check_formats(state, Formats::V0_3)?;
-    let (TopicCommand::Delete { topic }
-    | TopicCommand::Subscribe { topic, .. }
-    | TopicCommand::Unsubscribe { topic, .. }) = command;
-    state.topic(topic).ok_or(Refusal::NoTopic)?;
+
     match command {
-        TopicCommand::Delete { .. } => decisions::deregister(state, topic, true),
-        TopicCommand::Subscribe { service, subscription, .. } => {
-            subscribe(state, topic, service, subscription)
+        TopicCommand::Delete { topic } => {
+            state.topic(topic).ok_or(Refusal::NoTopic)?;
+            decisions::deregister(state, topic, true)
         }
-        TopicCommand::Unsubscribe { service, .. } => {
+        TopicCommand::Subscribe { topic, service, subscription } => {
+            subscribe(state, topic, service, subscription).map(|is_new| CachedReply::Changed(is_new.into()))
+        }
+        TopicCommand::SubscribeSince { topic, service, subscription, request } => {
+            backfills::begin(state, topic, service, subscription, request)
+        }
+        TopicCommand::EndBackfillPhase { topic, service, job, phase } => {
+            backfills::end_phase(state, topic, service, *job, *phase);
+            Ok(CachedReply::Done)
+        }
+        TopicCommand::Unsubscribe { topic, service } => {
+            state.topic(topic).ok_or(Refusal::NoTopic)?;
             unsubscribe(state, topic, service).then_some(CachedReply::Done).ok_or(Refusal::NoSubscription)
         }
     }
 }
 
-fn subscribe(
+/// Returns whether the subscription is new.
+pub(super) fn subscribe(
     state: &mut State,
     topic: &ServiceName,
     service: &ServiceName,
     subscription: &Arc<Subscription>,
-) -> Result<CachedReply, Refusal> {
+) -> Result<bool, Refusal> {
+    state.topic(topic).ok_or(Refusal::NoTopic)?;
     if let Some(error) = check_subscription(subscription).into_iter().next() {
         return Err(services::invalid(error));
     }
@@ -66,8 +82,12 @@ fn subscribe(
         return Err(Refusal::TooManySubscribers);
     }
     let label = subscription.label.clone().or_else(|| subscribers.get(service)?.label.clone());
-    subscribers.insert(service.clone(), Arc::new(Subscription { label, ..(**subscription).clone() }));
-    Ok(CachedReply::Changed(is_new.into()))
+    let old =
+        subscribers.insert(service.clone(), Arc::new(Subscription { label, ..(**subscription).clone() }));
+    if old.is_some_and(|old| !old.has_same_filters(subscription)) {
+        backfills::forget_reach(state, topic, service);
+    }
+    Ok(is_new)
 }
 
 /// Returns whether the subscription existed. The table holds no empty entry.
@@ -77,12 +97,16 @@ fn unsubscribe(state: &mut State, topic: &ServiceName, service: &ServiceName) ->
     if subscribers.is_empty() {
         state.subscriptions.remove(topic);
     }
+
+    backfills::abandon(state, topic, service);
     existed
 }
 
 /// Removes the subscriptions of a topic or a service that is deregistered.
 pub(super) fn remove_subscriptions(state: &mut State, name: &ServiceName) {
-    state.subscriptions.remove(name);
+    for subscriber in state.subscriptions.remove(name).unwrap_or_default().keys() {
+        backfills::abandon(state, name, subscriber);
+    }
     for (topic, subscribers) in &state.subscriptions.clone() {
         if subscribers.contains_key(name) {
             unsubscribe(state, topic, name);

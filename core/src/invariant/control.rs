@@ -5,7 +5,7 @@ use imbl::ordmap::DiffItem;
 use super::{breaker, breaker_step, ensure, transactions, transactions_step};
 use crate::control::{Machine, OperatorDecisions, State};
 use crate::registry::{CheckKind, Health, MAX_INSTANCES, MAX_SERVICES, Service, TargetUrl};
-use crate::topic::MAX_SUBSCRIBERS;
+use crate::topic::{BackfillPhase, MAX_SUBSCRIBERS};
 
 /// Checks the whole state and the request table. Goes through everything.
 pub fn control(machine: &Machine) -> Result<(), String> {
@@ -40,6 +40,13 @@ pub fn control(machine: &Machine) -> Result<(), String> {
         for name in subscribers.keys() {
             let is_service = state.services.get(name).is_some_and(|service| !service.is_topic());
             ensure(is_service, || format!("{name} subscribes to {topic}, but is not a service"))?;
+        }
+    }
+    for (topic, subscribers) in &state.backfills {
+        for (name, backfill) in subscribers {
+            let is_needed =
+                backfill.phase != BackfillPhase::Done || state.subscription(topic, name).is_some();
+            ensure(is_needed, || format!("{name} has left {topic}, but its finished backfill is kept"))?;
         }
     }
     for name in &state.publications_only {

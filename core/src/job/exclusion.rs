@@ -48,8 +48,11 @@ impl Exclusion {
             Action::Cancel => {
                 return (message.saga().is_some() && spec.selector.ids.is_empty()).then_some(Self::SagaStep);
             }
-            Action::Resend | Action::Erase if message.erased_at().is_some() => return Some(Self::Erased),
+            _ if message.erased_at().is_some() => return Some(Self::Erased),
             Action::Erase => return None,
+            Action::Backfill => {
+                return message.expires_at.is_some_and(|end| end <= now).then_some(Self::Expired);
+            }
             Action::Resend => {}
         }
 

@@ -1,15 +1,20 @@
-//! The order in which a job sends messages with ordering keys again: that in which they first joined their keys.
+//! The order in which a job sends messages with ordering keys: that in which they first joined their keys.
 //!
-//! Ids do not show it. They follow the clocks of the nodes, and a held message joins its key only at its release.
+//! Ids do not show it. They follow the clocks of the nodes, and a held message joins its key only at its release. But the two
+//! orders are similar. So the job remembers only the range of places in each span of ids, and reads the few spans again that can
+//! hold the next page.
 
-use std::collections::{BTreeMap, HashMap};
-use std::ops::Bound;
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::{JobCursor, JobSpec, ScanPage};
-use crate::id::{MessageId, ServiceName};
+use super::{JobCursor, JobSpec, ScanPage, scan};
+use crate::control::State;
+use crate::id::MessageId;
 use crate::message::{MAX_PAGE_BYTES, Record};
 use crate::port::{Consistency, MessageStore, StoreError};
+
+/// Most messages in a span.
+const SPAN_SIZE: u32 = 250;
 
 /// Messages from before version 0.4 may have no place. They come first, by the time of their acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,85 +25,158 @@ struct SortKey {
     id: MessageId,
 }
 
+/// A part of the list, which is sorted by descending id.
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    start: JobCursor,
+    last_id: MessageId,
+    min: SortKey,
+    max: SortKey,
+}
+
+/// Where the list [`JobCursor::KEYED`] comes from.
+#[derive(Clone, Copy)]
+pub struct KeyedList<'a> {
+    /// The messages.
+    pub store: &'a dyn MessageStore,
+    /// The control state.
+    pub state: &'a State,
+    /// The job, which may be narrowed to one target.
+    pub spec: &'a JobSpec,
+    /// Gives the deadline for a read that begins now.
+    pub deadline: &'a (dyn Fn() -> Instant + Sync),
+}
+
+impl KeyedList<'_> {
+    /// Reads one part, and tells where the list goes on.
+    async fn read(
+        &self,
+        cursor: JobCursor,
+    ) -> Result<(Vec<(SortKey, Record)>, Option<JobCursor>), StoreError> {
+        let page = scan(self.store, self.state, self.spec, cursor, SPAN_SIZE, (self.deadline)()).await?;
+        let positions = read_positions(self.store, &page.records, (self.deadline)()).await?;
+
+        let next = page.next.filter(|next| next.list == JobCursor::KEYED.list);
+        Ok((positions.into_iter().zip(page.records).collect(), next))
+    }
+
+    /// What is left of a span.
+    async fn read_span(&self, span: Span) -> Result<Vec<(SortKey, Record)>, StoreError> {
+        let mut found = Vec::new();
+        let mut next = Some(span.start);
+
+        while let Some(cursor) = next.filter(|cursor| cursor.after.is_none_or(|after| after > span.last_id)) {
+            let (part, rest) = self.read(cursor).await?;
+            found.extend(part.into_iter().filter(|(position, _)| position.id >= span.last_id));
+            next = rest;
+        }
+        Ok(found)
+    }
+
+    /// `None` if the message is deleted. The job then goes on with all that is left.
+    async fn position_of(&self, id: MessageId) -> Result<Option<SortKey>, StoreError> {
+        let record = read_intact(self.store, id, (self.deadline)()).await?;
+        Ok(read_positions(self.store, record.as_slice(), (self.deadline)()).await?.pop())
+    }
+}
+
 /// The list [`JobCursor::KEYED`] of one job, sorted.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct KeyOrder {
-    targets: BTreeMap<SortKey, ServiceName>,
-    positions: HashMap<MessageId, SortKey>,
+    /// By their lowest position.
+    spans: Vec<Span>,
 }
 
 impl KeyOrder {
-    /// Adds messages of the list.
+    /// Reads the whole list once.
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn extend(
-        &mut self,
-        store: &dyn MessageStore,
-        records: &[Record],
-        deadline: Instant,
-    ) -> Result<(), StoreError> {
-        for (record, position) in records.iter().zip(read_positions(store, records, deadline).await?) {
-            self.targets.insert(position, record.message.target.clone());
-            self.positions.insert(position.id, position);
+    pub async fn read(list: KeyedList<'_>) -> Result<Self, StoreError> {
+        let mut spans = Vec::new();
+        let mut next = Some(JobCursor::KEYED);
+
+        while let Some(start) = next {
+            let (part, rest) = list.read(start).await?;
+            let positions = || part.iter().map(|(position, _)| *position);
+            if let (Some(min), Some(max), Some(last)) =
+                (positions().min(), positions().max(), positions().next_back())
+            {
+                spans.push(Span { start, last_id: last.id, min, max });
+            }
+            next = rest;
         }
-        Ok(())
+
+        spans.sort_unstable_by_key(|span| span.min);
+        Ok(Self { spans })
     }
 
-    /// Reads the next `limit` messages again, and returns those that still belong to the job.
+    /// The next `limit` messages that still belong to the job.
     ///
     /// # Errors
     /// The store cannot be read.
     pub async fn scan(
         &self,
-        store: &dyn MessageStore,
-        spec: &JobSpec,
+        list: KeyedList<'_>,
         after: Option<MessageId>,
         limit: u32,
-        deadline: Instant,
     ) -> Result<ScanPage, StoreError> {
         let start = match after {
-            Some(id) => self.position_of(store, id, deadline).await?,
+            Some(id) => list.position_of(id).await?,
             None => None,
         };
-        let remaining = self
-            .targets
-            .range((start.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
-            .filter(|(_, target)| spec.selector.target.as_ref().is_none_or(|only| only == *target));
+        let is_left = |position: SortKey| start.is_none_or(|start| position > start);
 
-        let statuses = spec.statuses();
-        let mut page = ScanPage { next: Some(JobCursor::UNKEYED), ..ScanPage::default() };
-        let mut bytes = 0;
-        for (count, (position, _)) in (1..).zip(remaining) {
-            let record = read_intact(store, position.id, deadline).await?;
-            if let Some(record) =
-                record.filter(|record| statuses.contains(&record.status) && spec.matches(record))
-            {
-                bytes += record.message.content.len();
-                page.records.push(record);
-            }
-
-            if count >= limit || bytes >= MAX_PAGE_BYTES {
-                page.next = Some(JobCursor { after: Some(position.id), ..JobCursor::KEYED });
+        let mut page = LowestRecords::default();
+        for span in self.spans.iter().filter(|span| is_left(span.max)) {
+            if !page.admits(span.min) {
                 break;
             }
+            for (position, record) in list.read_span(*span).await? {
+                if is_left(position) {
+                    page.insert(position, record, limit);
+                }
+            }
         }
-        Ok(page)
+
+        let last = page.records.keys().next_back().filter(|_| page.first_dropped.is_some());
+        let next =
+            last.map_or(JobCursor::UNKEYED, |last| JobCursor { after: Some(last.id), ..JobCursor::KEYED });
+        Ok(ScanPage {
+            records: page.records.into_values().collect(),
+            next: Some(next),
+            ..ScanPage::default()
+        })
+    }
+}
+
+/// The records with the lowest positions that fit on a page.
+#[derive(Default)]
+struct LowestRecords {
+    records: BTreeMap<SortKey, Record>,
+    bytes: usize,
+    /// The lowest position that did not fit.
+    first_dropped: Option<SortKey>,
+}
+
+impl LowestRecords {
+    fn admits(&self, position: SortKey) -> bool {
+        self.first_dropped.is_none_or(|dropped| position < dropped)
     }
 
-    /// The list lacks what an earlier leader has replayed. If that is deleted, too, the job goes on with all that is left.
-    async fn position_of(
-        &self,
-        store: &dyn MessageStore,
-        id: MessageId,
-        deadline: Instant,
-    ) -> Result<Option<SortKey>, StoreError> {
-        if let Some(position) = self.positions.get(&id) {
-            return Ok(Some(*position));
+    fn insert(&mut self, position: SortKey, record: Record, limit: u32) {
+        if !self.admits(position) {
+            return;
         }
+        self.bytes += record.message.content.len();
+        self.records.insert(position, record);
 
-        let record = read_intact(store, id, deadline).await?;
-        Ok(read_positions(store, record.as_slice(), deadline).await?.pop())
+        while (self.records.len() > limit as usize || self.bytes > MAX_PAGE_BYTES)
+            && let Some((position, record)) = self.records.pop_last()
+        {
+            self.bytes -= record.message.content.len();
+            self.first_dropped = Some(position);
+        }
     }
 }
 

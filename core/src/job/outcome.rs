@@ -20,8 +20,11 @@ pub enum ItemOutcome {
 /// counts as done, because it was sent again.
 #[must_use]
 pub fn prior_outcome(action: Action, item: JobItem, now: Option<&Record>) -> Option<ItemOutcome> {
-    // The item of an erasure may be a saga.
-    let Some(record) = now else { return (action != Action::Erase).then_some(ItemOutcome::Skipped) };
+    // The item of an erasure may be a saga, and a backfill counts a missing publication as failed.
+    let Some(record) = now else {
+        return (!matches!(action, Action::Erase | Action::Backfill)).then_some(ItemOutcome::Skipped);
+    };
+
     match (action, record.status) {
         (Action::Replay | Action::Discard, Status::DeadLetter) if record.processed_at == Some(item.at) => {
             None
@@ -33,8 +36,8 @@ pub fn prior_outcome(action: Action, item: JobItem, now: Option<&Record>) -> Opt
         }
         // Something else happened to it first.
         (Action::Discard | Action::Cancel, _) => Some(ItemOutcome::Skipped),
-        // Trying again is safe: the store recognises the new message by its key, and an erasure changes nothing twice.
-        (Action::Resend | Action::Erase, _) => None,
+        // Trying again is safe: the store recognises the new message by its key or id, and an erasure changes nothing twice.
+        (Action::Resend | Action::Erase | Action::Backfill, _) => None,
     }
 }
 

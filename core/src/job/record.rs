@@ -46,7 +46,7 @@ pub struct JobCounts {
     pub done: u64,
     /// Not done, because the message had changed or expired.
     pub skipped: u64,
-    /// Not done, because the store refused it for good.
+    /// Not done, because the store refused it for good, or retention has overtaken a backfill.
     pub failed: u64,
 }
 
@@ -207,7 +207,9 @@ impl Job {
         // No leader postpones messages before the formats of version 0.3.
         let may_postpone = self.spec.action == Action::Cancel;
         let noted = self.page.len() as u64;
-        let fits_page = reported == noted || (may_postpone && reported < noted);
+        // A backfill reports with its count how many publications have expired.
+        let is_count = self.spec.action == Action::Backfill && self.matched.is_none();
+        let fits_page = reported == noted || (may_postpone && reported < noted) || is_count;
         if self.ended_at.is_some() || progress.sequence != self.sequence || !fits_page {
             return false;
         }
@@ -243,8 +245,14 @@ impl Job {
         self.waits_for = None;
         self.deferred.clear();
         if self.stopped_by.is_none() {
-            // The rest had changed or ended before the job got to them.
-            self.counts.skipped = self.counts.skipped.saturating_add(self.remaining().unwrap_or_default());
+            // The rest had changed or ended before the job got to them. A publication can only have been deleted.
+            let rest = self.remaining().unwrap_or_default();
+            let count = if self.spec.action == Action::Backfill {
+                &mut self.counts.failed
+            } else {
+                &mut self.counts.skipped
+            };
+            *count = count.saturating_add(rest);
             self.matched = Some(self.counts.total());
         }
     }

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use super::{Action, Exclusion, JobCursor, JobSpec, erasure};
+use super::{Action, Exclusion, JobCursor, JobSpec, backfill, erasure};
+use crate::control::State;
 use crate::id::{MessageId, SagaId};
 use crate::message::{Cursor, Filter, ListOrder, Record};
 use crate::port::{Consistency, MessageStore, StoreError};
-use crate::saga::Sagas;
 
 /// A part of the messages.
 #[derive(Clone, Debug, Default)]
@@ -46,14 +46,14 @@ type Part = (Vec<Record>, Option<MessageId>);
 /// The store cannot be read.
 pub async fn scan(
     store: &dyn MessageStore,
-    sagas: &Sagas,
+    state: &State,
     spec: &JobSpec,
     place: JobCursor,
     limit: u32,
     deadline: Instant,
 ) -> Result<ScanPage, StoreError> {
     if spec.action == Action::Erase {
-        return erasure::scan(store, sagas, spec, place, limit, deadline).await;
+        return erasure::scan(store, &state.sagas, spec, place, limit, deadline).await;
     }
 
     let statuses = spec.statuses();
@@ -84,7 +84,15 @@ pub async fn scan(
         JobCursor::UNKEYED => record.message.ordering_key.is_none(),
         _ => true,
     };
-    records.retain(|record| record.status == status && is_in_list(record) && spec.matches(record));
+    records.retain(|record| record.status == status && is_in_list(record));
+
+    if spec.needs_last_attempt() {
+        store.load_last_attempts(&mut records, deadline).await?;
+    }
+    records.retain(|record| spec.matches(record));
+    if let Some(subscriber) = &spec.selector.subscriber {
+        records.retain(|record| backfill::is_lacking(record, subscriber, state));
+    }
 
     let next = after.map(|after| JobCursor { after: Some(after), ..place }).or(next_list);
     Ok(ScanPage::new(records, |record| Exclusion::find(spec, record, spec.started_at), next))

@@ -10,7 +10,7 @@ use crate::control::Formats;
 use crate::delivery::{LEASE_EXPIRED_ERROR, TransportError, status_error_message};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Filter, MAX_LABEL_CHARS, Record, Status};
+use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status};
 use crate::time::Timestamp;
 
 /// Most messages that a job can name.
@@ -19,6 +19,8 @@ pub const MAX_IDS: usize = 1_000;
 pub const MAX_PER_SECOND: u32 = 10_000;
 /// Longest text of a condition, in bytes.
 const MAX_TEXT_BYTES: usize = 255;
+/// Longest text of an exact cause, in bytes.
+const MAX_CAUSE_BYTES: usize = 1_024;
 /// By how much the clocks of two nodes may differ. A job never takes a message twice, whatever the clocks say.
 pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
@@ -35,6 +37,8 @@ pub enum Action {
     Resend,
     /// Erases the content of a message or a saga that has ended. Needs the formats of version 0.4.
     Erase,
+    /// Gives a subscriber its copy of an earlier publication. Only a subscription begins it. Needs the formats of version 0.4.
+    Backfill,
 }
 
 impl Action {
@@ -47,13 +51,8 @@ impl Action {
             Self::Cancel => "cancel",
             Self::Resend => "resend",
             Self::Erase => "erase",
+            Self::Backfill => "backfill",
         }
-    }
-
-    /// The formats that a job needs for it.
-    #[must_use]
-    pub const fn formats(self) -> Formats {
-        if matches!(self, Self::Erase) { Formats::V0_4 } else { Formats::V0_2 }
     }
 
     /// Whether it is for dead letters, and not for other messages.
@@ -62,10 +61,10 @@ impl Action {
         matches!(self, Self::Replay | Self::Discard)
     }
 
-    /// Whether it adds to the backlog of the target.
+    /// Whether it adds to a backlog.
     #[must_use]
     pub const fn fills_backlog(self) -> bool {
-        matches!(self, Self::Replay | Self::Resend)
+        matches!(self, Self::Replay | Self::Resend | Self::Backfill)
     }
 
     /// The states of messages that it can apply to. If the job names no state, it is for the first of them, as many as the number
@@ -75,6 +74,7 @@ impl Action {
             Self::Replay | Self::Discard => (&[Status::DeadLetter], 1),
             Self::Cancel => (&[Status::Pending, Status::Retrying], 2),
             Self::Resend => (&[Status::Delivered, Status::Cancelled, Status::Expired, Status::Discarded], 1),
+            Self::Backfill => (&[Status::Delivered], 1),
             // It reads all states as one list.
             Self::Erase => (&[], 0),
         }
@@ -94,8 +94,12 @@ pub struct Selector {
     pub status: Option<Status>,
     /// Dead for this reason.
     pub reason: Option<Arc<str>>,
-    /// The last error or its class contains this text, in upper or lower case.
+    /// The last error, its class, or the target's reason for a dead letter contains this text, in upper or lower case.
     pub error_contains: Option<Arc<str>>,
+    /// With exactly this last error; empty for none. Only for dead letters.
+    pub error: Option<Arc<str>>,
+    /// With exactly this [reason of the target](Record::target_reason); empty for none. Only for dead letters.
+    pub target_reason: Option<Arc<str>>,
     /// The target's last answer had this HTTP status.
     pub http_status: Option<u16>,
     /// Dead letters that died, or messages that were accepted, at or after this time.
@@ -108,6 +112,8 @@ pub struct Selector {
     pub correlation_id: Option<Arc<str>>,
     /// Whether `target` is a topic, and stands for the copies of its publications, too. Only for [`Action::Erase`].
     pub with_copies: bool,
+    /// The service that lacks the publications of `target`. Only for [`Action::Backfill`].
+    pub subscriber: Option<ServiceName>,
 }
 
 /// The specification of a job.
@@ -128,6 +134,20 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// The formats that the job needs.
+    #[must_use]
+    pub const fn formats(&self) -> Formats {
+        let is_new =
+            matches!(self.action, Action::Erase | Action::Backfill) || self.selector.has_exact_cause();
+        if is_new { Formats::V0_4 } else { Formats::V0_2 }
+    }
+
+    /// The service whose backlog grows if the job takes this message.
+    #[must_use]
+    pub fn destination<'a>(&'a self, message: &'a Message) -> &'a ServiceName {
+        self.selector.subscriber.as_ref().unwrap_or(&message.target)
+    }
+
     /// The first field that is out of range, by its place in a request.
     ///
     /// # Errors
@@ -146,6 +166,17 @@ impl JobSpec {
         ] {
             let fits = text.as_ref().is_none_or(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
             ensure(fits, pointer, format!("must have 1 to {MAX_TEXT_BYTES} bytes"))?;
+        }
+        for (pointer, text) in
+            [("/filter/error", &selector.error), ("/filter/target_reason", &selector.target_reason)]
+        {
+            let Some(text) = text else { continue };
+            ensure(self.action.is_for_dead_letters(), pointer, "works only with dead letters".into())?;
+            ensure(
+                text.len() <= MAX_CAUSE_BYTES,
+                pointer,
+                format!("must have at most {MAX_CAUSE_BYTES} bytes"),
+            )?;
         }
         ensure(selector.ids.len() <= MAX_IDS, "/filter/ids", format!("must have at most {MAX_IDS} items"))?;
         self.check_erasure()?;
@@ -207,6 +238,8 @@ impl JobSpec {
     pub(super) fn filter(&self, status: Option<Status>) -> Filter {
         let selector = &self.selector;
         let is_created = !self.action.is_for_dead_letters();
+        let status_error = selector.http_status.map(|status| status_error_message(status).into());
+
         Filter {
             status,
             target: selector.target.clone().filter(|_| !selector.with_copies),
@@ -219,38 +252,57 @@ impl JobSpec {
             created_before: selector.before.map(|before| before.plus(MAX_CLOCK_SKEW)),
             dead_reason: selector.reason.as_deref().and_then(|reason| reason.parse().ok()),
             // Stores cannot filter open messages by their error.
-            error: selector
-                .http_status
-                .filter(|_| !is_created)
-                .map(|status| status_error_message(status).into()),
+            error: selector.error.clone().or(status_error).filter(|_| !is_created),
             ..Filter::default()
         }
     }
 
-    /// Whether the job is for this message. Only the store can check its correlation id.
+    /// Whether the job needs the last attempt of a message to tell if it takes it.
+    pub(super) const fn needs_last_attempt(&self) -> bool {
+        let Selector { error_contains, target_reason, subscriber, .. } = &self.selector;
+        let asks_for_reason = error_contains.is_some() || target_reason.is_some();
+
+        subscriber.is_some() || (asks_for_reason && self.action.is_for_dead_letters())
+    }
+
+    /// Whether the job is for this message. Only the store can check its correlation id. The target's reason needs its last attempt.
     #[must_use]
     pub fn matches(&self, record: &Record) -> bool {
         let selector = &self.selector;
         let message = &record.message;
         let at = Self::time_of(self.action, record);
         let error = record.error_message.as_deref().unwrap_or_default();
-        // A request that bounds the set itself does not depend on the clock of the node that took it.
-        let is_bounded = selector.before.is_some() || !selector.ids.is_empty();
-        let latest = if is_bounded { self.started_at.plus(MAX_CLOCK_SKEW) } else { self.started_at };
+        let target_reason = record.target_reason().unwrap_or_default();
         let topic = message.publication().filter(|_| selector.with_copies).map(|(topic, _)| topic);
 
         selector.target.as_ref().is_none_or(|target| *target == message.target || topic == Some(target))
             && selector.sender.as_ref().is_none_or(|sender| *sender == message.sender)
             && selector.message_type.as_ref().is_none_or(|kind| *kind == message.message_type)
             && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
-            && selector
-                .error_contains
-                .as_ref()
-                .is_none_or(|part| contains(error, part) || contains(error_class(error), part))
+            && selector.error_contains.as_ref().is_none_or(|part| {
+                [error, error_class(error), &target_reason].iter().any(|text| contains(text, part))
+            })
+            && selector.error.as_deref().is_none_or(|exact| exact == error)
+            && selector.target_reason.as_deref().is_none_or(|exact| exact == target_reason)
             && selector.http_status.is_none_or(|status| error == status_error_message(status))
             && selector.after.is_none_or(|after| at >= after)
             && selector.before.is_none_or(|before| at < before)
-            && at <= latest
+            && at <= self.latest_time()
+    }
+
+    /// The job takes no message that died or was accepted later.
+    fn latest_time(&self) -> Timestamp {
+        let selector = &self.selector;
+
+        if self.action == Action::Backfill {
+            // The fan-out learns of the subscription later than this. What it has served since then names the subscriber.
+            Timestamp::MAX
+        } else if selector.before.is_some() || !selector.ids.is_empty() {
+            // A request that bounds the set itself does not depend on the clock of the node that took it.
+            self.started_at.plus(MAX_CLOCK_SKEW)
+        } else {
+            self.started_at
+        }
     }
 
     /// The time that `after` and `before` are compared with: when the letter died, or the message was accepted.
@@ -261,6 +313,12 @@ impl JobSpec {
 }
 
 impl Selector {
+    /// Whether it names the exact cause of dead letters.
+    #[must_use]
+    pub const fn has_exact_cause(&self) -> bool {
+        self.error.is_some() || self.target_reason.is_some()
+    }
+
     /// Whether it has no condition besides the state.
     fn is_unfiltered(&self) -> bool {
         *self == Self { status: self.status, ..Self::default() }

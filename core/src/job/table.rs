@@ -60,6 +60,12 @@ impl Jobs {
         self.0.values().filter(|job| job.ended_at.is_none())
     }
 
+    /// Whether this job has not ended.
+    #[must_use]
+    pub fn is_running(&self, id: JobId) -> bool {
+        self.get(id).is_some_and(|job| job.ended_at.is_none())
+    }
+
     /// The shortest backoff of a message. A running attempt cannot be cancelled, so the retry must wait for a job that may want to.
     #[must_use]
     pub fn min_backoff(&self, target: &ServiceName, created_at: Timestamp) -> Duration {

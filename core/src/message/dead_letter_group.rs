@@ -1,11 +1,12 @@
-//! Dead letters grouped by their target and by why they were given up.
+//! Dead letters grouped by their target, their type, and why they were given up.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 
-/// Dead letters for one target that have the same cause.
+/// Dead letters for one target that have the same type and cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadGroup {
     /// Their target.
@@ -14,6 +15,10 @@ pub struct DeadGroup {
     pub reason: Arc<str>,
     /// The error of their last attempt; `None` if there was none.
     pub error: Option<Arc<str>>,
+    /// Their type.
+    pub message_type: Arc<str>,
+    /// See [`Record::target_reason`](super::Record::target_reason).
+    pub target_reason: Option<String>,
     /// How many there are.
     pub count: u64,
     /// When the first of them became a dead letter.
@@ -31,4 +36,35 @@ pub struct DeadGroups {
     pub groups: Vec<DeadGroup>,
     /// Whether every dead letter was looked at.
     pub complete: bool,
+}
+
+impl DeadGroup {
+    fn cause(&self) -> (&ServiceName, &str, Option<&str>, &str, Option<&str>) {
+        (&self.target, &self.reason, self.error.as_deref(), &self.message_type, self.target_reason.as_deref())
+    }
+
+    fn absorb(&mut self, other: &Self) {
+        self.count += other.count;
+        self.oldest = self.oldest.min(other.oldest);
+        self.newest = self.newest.max(other.newest);
+        self.example = self.example.max(other.example);
+    }
+}
+
+impl DeadGroups {
+    /// Merges the groups that have the same cause. Responses that differ can give the same reason.
+    #[must_use]
+    pub fn new(mut groups: Vec<DeadGroup>, complete: bool) -> Self {
+        groups.sort_by(|one, other| one.cause().cmp(&other.cause()));
+        groups.dedup_by(|next, kept| {
+            let is_same = next.cause() == kept.cause();
+            if is_same {
+                kept.absorb(next);
+            }
+            is_same
+        });
+
+        groups.sort_by_key(|group| Reverse(group.count));
+        Self { groups, complete }
+    }
 }

@@ -41,6 +41,9 @@ pub struct Extras {
     /// When its content was erased. Needs the formats of version 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erased_at: Option<Timestamp>,
+    /// Whether a backfill has made this copy, after the fan-out of its publication. Needs the formats of version 0.4.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backfill: bool,
 }
 
 /// What the message of a saga carries.

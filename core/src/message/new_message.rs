@@ -141,11 +141,12 @@ impl NewMessage {
     }
 
     /// Whether a full backlog takes it, too: a replacement may be what lets the backlog drain, and the publication of a strict
-    /// copy is accepted already.
+    /// or held copy is accepted already.
     #[must_use]
     pub fn ignores_backlog_limits(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| {
-            extras.replaces.is_some() || (extras.strict && extras.publication_id.is_some())
+            let must_arrive = extras.strict || self.hold.is_some();
+            extras.replaces.is_some() || (must_arrive && extras.publication_id.is_some())
         })
     }
 
@@ -228,6 +229,9 @@ pub enum HoldKind {
         /// When the sender is first asked.
         check_at: Timestamp,
     },
+    /// It is a copy with an ordering key, and waits until its subscriber has the earlier publications. Needs the formats of
+    /// version 0.4.
+    Backfill,
 }
 
 /// Hash of a request's body: the first 16 bytes of its SHA-256. Computed outside this crate.

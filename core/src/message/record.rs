@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hub_types::message::AttemptView;
+use hub_types::target_reason;
 use serde::{Deserialize, Serialize};
 
 use super::{Extras, Priority, SagaExtras, Status};
@@ -113,11 +114,18 @@ pub struct Record {
     /// Who is making an attempt now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<ClaimHolder>,
-    /// All attempts that ended, oldest first. Empty in lists.
+    /// All attempts that ended, oldest first. Empty in lists, unless the caller has loaded the last one.
     pub attempts: Vec<Attempt>,
 }
 
 impl Record {
+    /// What the target has said in its response to the last attempt of a dead letter. Needs that attempt.
+    #[must_use]
+    pub fn target_reason(&self) -> Option<String> {
+        let last = self.attempts.last().filter(|_| self.status == Status::DeadLetter)?;
+        target_reason::from_response(last.response.as_deref()?)
+    }
+
     /// Whether it is a strict dead letter, which blocks its ordering key until it expires.
     #[must_use]
     pub fn is_dead_head(&self) -> bool {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::control::ArchiveRow;
 use crate::delivery::DeadReason;
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
+use crate::message::{Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use crate::time::Timestamp;
 
 /// Why a store operation failed.
@@ -347,6 +347,31 @@ pub trait MessageStore: Send + Sync + 'static {
     /// writes.
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError>;
 
+    /// The last attempt of each message that has one; may lag behind writes.
+    async fn last_attempts(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<HashMap<MessageId, Attempt>, StoreError> {
+        let mut attempts = HashMap::new();
+        for id in ids {
+            let record = self.get(*id, Consistency::Stale, deadline).await?;
+            attempts.extend(record.and_then(|mut record| record.attempts.pop()).map(|last| (*id, last)));
+        }
+        Ok(attempts)
+    }
+
+    /// Gives each record of a list its last attempt.
+    async fn load_last_attempts(&self, records: &mut [Record], deadline: Instant) -> Result<(), StoreError> {
+        let ids: Vec<_> = records.iter().map(|record| record.message.id).collect();
+        let mut attempts = self.last_attempts(&ids, deadline).await?;
+
+        for record in records {
+            record.attempts = attempts.remove(&record.message.id).into_iter().collect();
+        }
+        Ok(())
+    }
+
     /// The places at which these messages first joined their ordering keys. Places rise in the order of the writes, whatever the
     /// nodes' clocks say, and outlast the end and the replay of a message. One that an earlier version has stored may have none.
     async fn key_places(
@@ -355,7 +380,7 @@ pub trait MessageStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<HashMap<MessageId, i64>, StoreError>;
 
-    /// Groups the `most` newest dead letters (for one target, if given) by target and cause. `visible_to` is that of a
+    /// Groups the `most` newest dead letters (for one target, if given) by target, type and cause. `visible_to` is that of a
     /// [`Filter`]. May lag behind writes.
     async fn dead_groups(
         &self,

@@ -1,6 +1,7 @@
 //! The ports: traits through which the domain reaches storage, consensus, the network and the clock.
 
 mod audit_log;
+mod backfills;
 mod backups;
 mod breaker;
 mod breaker_projection;
@@ -22,6 +23,7 @@ mod transaction_projection;
 mod transactions;
 
 pub use audit_log::AuditLog;
+pub use backfills::{BackfillStore, HeldCopy, SubscriptionId};
 pub use backups::{Backup, BackupError, BackupScope, Backups};
 pub use breaker::{BreakerPeers, BreakerView, LiveBreaker, PeerWindow};
 pub use breaker_projection::{BreakerProjection, BreakerSnapshot, ProjectionError};

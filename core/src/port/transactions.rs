@@ -68,7 +68,8 @@ pub trait TransactionStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<Option<Status>>, StoreError>;
 
-    /// Messages that were held before `before`, oldest first, only those after `after`; at most `limit`.
+    /// Messages that were held before `before`, oldest first, only those after `after`; at most `limit`. Leaves out the
+    /// copies that wait for a backfill.
     async fn held(
         &self,
         before: Timestamp,

@@ -43,6 +43,9 @@ pub struct Counts {
     /// All other attempts.
     pub failed: u64,
     durations: [u32; DURATION_BOUNDS_MS.len()],
+    /// The longest attempt, rounded up. Nodes of version 0.3 leave it out.
+    #[serde(default)]
+    longest_ms: u32,
 }
 
 impl Counts {
@@ -59,6 +62,7 @@ impl Counts {
             if let Some(count) = counts.durations.get_mut(bucket.min(DURATION_BOUNDS_MS.len() - 1)) {
                 *count = 1;
             }
+            counts.longest_ms = u32::try_from(took.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
         }
         counts
     }
@@ -70,14 +74,19 @@ impl Counts {
         (attempts > 0).then(|| self.failed as f64 / attempts as f64)
     }
 
-    /// The 95th percentile of the attempts' durations, interpolated within its bucket; `None` without attempts.
+    /// The 95th percentile of the attempts' durations, interpolated within its bucket, and never above the longest; `None` without
+    /// attempts.
     #[must_use]
     pub fn p95_ms(&self) -> Option<f64> {
         let counts = self.durations.map(f64::from);
+        let longest = f64::from(self.longest_ms);
         let mut rank = 0.95 * counts.iter().sum::<f64>();
         let mut lower = 0.0;
+
         for (count, upper) in counts.into_iter().zip(DURATION_BOUNDS_MS.map(f64::from)) {
             if count > 0.0 && rank <= count {
+                // Buckets are wide: one reaches from one minute to five.
+                let upper = if longest > lower { upper.min(longest) } else { upper };
                 return Some(lower + (upper - lower) * rank / count);
             }
             rank -= count;
@@ -92,6 +101,7 @@ impl AddAssign<&Self> for Counts {
         self.accepted += other.accepted;
         self.delivered += other.delivered;
         self.failed += other.failed;
+        self.longest_ms = self.longest_ms.max(other.longest_ms);
         for (own, other) in self.durations.iter_mut().zip(other.durations) {
             *own = own.saturating_add(other);
         }
@@ -111,5 +121,26 @@ mod tests {
         }
         assert_eq!((counts.p95_ms(), counts.error_ratio()), (Some(95.0), Some(0.25)));
         assert!(Counts::one_attempt(true, Some(Duration::MAX)).p95_ms() > Some(3_600_000.0));
+    }
+
+    #[test]
+    fn the_percentile_is_never_above_the_longest_attempt() {
+        let mut counts = Counts::default();
+        for seconds in [2, 5, 20, 40, 65, 70] {
+            counts += &Counts::one_attempt(true, Some(Duration::from_secs(seconds)));
+        }
+
+        let p95 = counts.p95_ms().unwrap();
+        assert!((65_000.0..=70_000.0).contains(&p95), "{p95}");
+    }
+
+    #[test]
+    fn counts_without_their_longest_attempt_keep_the_whole_bucket() {
+        let mut sent =
+            serde_json::to_value(Counts::one_attempt(true, Some(Duration::from_secs(70)))).unwrap();
+        sent.as_object_mut().unwrap().remove("longest_ms").unwrap();
+
+        let counts: Counts = serde_json::from_value(sent).unwrap();
+        assert!(counts.p95_ms() > Some(70_000.0));
     }
 }

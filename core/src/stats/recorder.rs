@@ -1,5 +1,6 @@
 //! Takes the counts of all parts of a node.
 
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,9 @@ use crate::id::ServiceName;
 use crate::message::NewMessage;
 use crate::port::{AcceptMode, AcceptRefusal, Accepted, Backlog, Clock, MessageStore, StoreError};
 
+/// Most services whose last poll is kept. Only names that come and go can reach it.
+const MAX_POLLED_SERVICES: usize = 10_000;
+
 type DenialListener = Box<dyn Fn(&Denial) + Send + Sync>;
 
 /// The statistics of this node. Clones share them.
@@ -21,6 +25,7 @@ pub struct Recorder {
     clock: Arc<dyn Clock>,
     started: Instant,
     history: Arc<Mutex<History>>,
+    last_polls: Arc<Mutex<HashMap<ServiceName, Instant>>>,
     denial_listener: Arc<OnceLock<DenialListener>>,
 }
 
@@ -28,7 +33,13 @@ impl Recorder {
     /// Begins to count.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { started: clock.instant(), clock, history: Arc::default(), denial_listener: Arc::default() }
+        Self {
+            started: clock.instant(),
+            clock,
+            history: Arc::default(),
+            last_polls: Arc::default(),
+            denial_listener: Arc::default(),
+        }
     }
 
     /// Calls [`MessageStore::accept`], and counts the messages that are new.
@@ -64,6 +75,22 @@ impl Recorder {
         self.history.lock().count(flow, &counts, now);
     }
 
+    /// Notes that a consumer of this service asks for messages.
+    pub fn note_poll(&self, service: &ServiceName) {
+        let now = self.clock.instant();
+        let mut polls = self.last_polls.lock();
+        if let Some(last) = polls.get_mut(service) {
+            *last = now;
+            return;
+        }
+
+        if polls.len() >= MAX_POLLED_SERVICES {
+            let oldest = polls.values().min().copied();
+            polls.retain(|_, last| Some(*last) != oldest);
+        }
+        polls.insert(service.clone(), now);
+    }
+
     /// Counts something that an access rule does not allow.
     pub fn count_denial(&self, denial: &Denial) {
         self.history.lock().count_denial(denial, self.clock.now());
@@ -97,6 +124,12 @@ impl Recorder {
     #[must_use]
     pub fn report(&self, query: &Query) -> Report {
         let history = self.history.lock().clone();
-        history.report(query, self.clock.now())
+        Report { poll_ages: Some(self.poll_ages()), ..history.report(query, self.clock.now()) }
+    }
+
+    fn poll_ages(&self) -> HashMap<ServiceName, Duration> {
+        let now = self.clock.instant();
+        let polls = self.last_polls.lock();
+        polls.iter().map(|(service, last)| (service.clone(), now.saturating_duration_since(*last))).collect()
     }
 }

@@ -140,6 +140,10 @@ pub struct Report {
     pub denials: HashMap<Denial, u64>,
     /// Whether there were more flows than a node keeps. The steps of all targets still count them.
     pub is_truncated: bool,
+    /// How long ago a consumer of each service last polled this node, whatever the period. Nodes of version 0.3 leave it out.
+    /// It says something only with the node's uptime, so [`Self::merge`] ignores it.
+    #[serde(default)]
+    pub poll_ages: Option<HashMap<ServiceName, Duration>>,
 }
 
 /// The keys of a JSON object can only be strings.

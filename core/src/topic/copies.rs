@@ -10,7 +10,7 @@ use crate::access::Denial;
 use crate::control::State;
 use crate::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use crate::id::{MessageId, NodeId, ServiceName};
-use crate::message::{Attempt, Extras, Message, NewMessage, Record, derived_id, late_due_time};
+use crate::message::{Attempt, Extras, HoldKind, Message, NewMessage, Record, derived_id, late_due_time};
 use crate::registry::Service;
 use crate::saga::TARGET_IS_TOPIC_ERROR;
 use crate::time::Timestamp;
@@ -25,6 +25,7 @@ struct FanOutResponse {
 #[derive(Debug)]
 pub struct Publication<'a> {
     message: &'a Message,
+    state: &'a State,
     subscribers: Vec<&'a Service>,
     denials: Vec<Denial>,
     correlation_id: Option<Arc<str>>,
@@ -58,10 +59,12 @@ impl<'a> Publication<'a> {
             replaces: None,
             topic_as_of: None,
             erased_at: None,
+            backfill: false,
             schedule: message.schedule().cloned(),
         };
         Self {
             message,
+            state,
             subscribers,
             denials,
             correlation_id: metadata.get("correlation_id").map(Arc::from),
@@ -83,7 +86,32 @@ impl<'a> Publication<'a> {
 
     /// The copies. Their ids are the same whenever they are made, and their age counts from `now`. `max_age` is that of the hub.
     pub fn copies(&self, now: Timestamp, max_age: Duration) -> impl Iterator<Item = NewMessage> {
-        self.subscribers.iter().map(move |subscriber| self.copy(subscriber, now, max_age))
+        self.subscribers.iter().map(move |subscriber| {
+            let is_held = self.message.ordering_key.is_some()
+                && self.state.holds_copies(&self.message.target, &subscriber.name);
+            NewMessage { hold: is_held.then_some(HoldKind::Backfill), ..self.copy(subscriber, now, max_age) }
+        })
+    }
+
+    /// Whether this service gets a copy.
+    #[must_use]
+    pub fn is_for(&self, subscriber: &ServiceName) -> bool {
+        self.subscribers.iter().any(|service| service.name == *subscriber)
+    }
+
+    /// The copy that a backfill makes; `None` if the service gets none.
+    #[must_use]
+    pub fn backfill_copy(
+        &self,
+        subscriber: &ServiceName,
+        now: Timestamp,
+        max_age: Duration,
+    ) -> Option<NewMessage> {
+        let subscriber = self.subscribers.iter().find(|service| service.name == *subscriber)?;
+
+        let mut copy = self.copy(subscriber, now, max_age);
+        copy.extras_mut().backfill = true;
+        Some(copy)
     }
 
     fn copy(&self, subscriber: &Service, now: Timestamp, max_age: Duration) -> NewMessage {
@@ -184,16 +212,39 @@ pub fn is_publication(record: &Record) -> bool {
 }
 
 /// The subscribers and the ids of their copies; `None` unless the record is a publication that was fanned out. Needs the
-/// attempts.
+/// last attempt.
 #[must_use]
 pub fn copies_of(record: &Record) -> Option<Vec<(ServiceName, MessageId)>> {
-    let response = record.attempts.last().filter(|attempt| attempt.is_fan_out())?.response.as_deref()?;
-    let FanOutResponse { subscribers } = serde_json::from_str(response).ok()?;
+    let subscribers = recorded_subscribers(record.attempts.last()?)?;
     let with_id = |subscriber: ServiceName| {
         let id = copy_id(record.message.id, record.message.created_at, subscriber.as_str());
         (subscriber, id)
     };
     Some(subscribers.into_iter().map(with_id).collect())
+}
+
+/// Whether the publication has recorded a copy for the subscriber; `None` if it was not fanned out. Needs the last attempt.
+#[must_use]
+pub fn has_copy_for(record: &Record, subscriber: &ServiceName) -> Option<bool> {
+    Some(recorded_subscribers(record.attempts.last()?)?.contains(subscriber))
+}
+
+fn recorded_subscribers(attempt: &Attempt) -> Option<Vec<ServiceName>> {
+    let response = attempt.response.as_deref().filter(|_| attempt.is_fan_out())?;
+    serde_json::from_str(response).ok().map(|response: FanOutResponse| response.subscribers)
+}
+
+/// The attempt of a fan-out with one more subscriber; `None` if it has that one already, or is another attempt.
+#[must_use]
+pub fn add_subscriber(attempt: &Attempt, subscriber: &ServiceName) -> Option<Attempt> {
+    let mut subscribers = recorded_subscribers(attempt)?;
+    if subscribers.contains(subscriber) {
+        return None;
+    }
+
+    subscribers.push(subscriber.clone());
+    let response = serde_json::to_string(&FanOutResponse { subscribers }).ok()?;
+    Some(Attempt { response: Some(response.into()), ..attempt.clone() })
 }
 
 /// The id of a subscriber's copy of the publication with this id and time.

@@ -1,9 +1,13 @@
 //! Topics. A topic is a service in the mode `topic`, and a publication is an ordinary message to it. The hub consumes the
 //! publication, and stores a copy for each subscriber.
 
+mod backfill;
 mod copies;
 mod subscription;
 
-pub use copies::{Publication, copies_of, copy_id, is_publication, misdirection};
+pub use backfill::{Backfill, BackfillPhase, BackfillRequest};
+pub use copies::{
+    Publication, add_subscriber, copies_of, copy_id, has_copy_for, is_publication, misdirection,
+};
 pub(crate) use subscription::matches_pattern;
 pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};

@@ -21,6 +21,12 @@ pub struct Subscription {
 }
 
 impl Subscription {
+    /// Whether it differs from another at most in its label.
+    #[must_use]
+    pub fn has_same_filters(&self, other: &Self) -> bool {
+        self.message_types == other.message_types && self.metadata == other.metadata
+    }
+
     /// Whether a publication passes both filters.
     #[must_use]
     pub fn matches(&self, message_type: &str, metadata: &MetadataValues) -> bool {

@@ -41,8 +41,10 @@ commands! {
     dead_letters_list(service) = "dead-letters list --service={}";
     dead_letters_replay(id) = "dead-letters replay {}";
     dead_letters_discard(id) = "dead-letters discard {}";
-    dead_letters_replay_all(service, reason, error, before) = "dead-letters replay --service={} --dead-reason={} --error={} --before={}";
-    dead_letters_discard_all(service, reason, error, before) = "dead-letters discard --service={} --dead-reason={} --error={} --before={}";
+    dead_letters_replay_all(service, message_type, reason, error, target_reason, before) =
+        "dead-letters replay --service={} --type={} --dead-reason={} --exact-error={} --target-reason={} --before={}";
+    dead_letters_discard_all(service, message_type, reason, error, target_reason, before) =
+        "dead-letters discard --service={} --type={} --dead-reason={} --exact-error={} --target-reason={} --before={}";
     dead_letters_stop_job(job) = "dead-letters jobs {} --stop";
 
     services_list(status, tag) = "services list --status={} --tag={}";

@@ -18,5 +18,6 @@ pub mod raw_json;
 pub mod resend;
 pub mod shell;
 pub mod size;
+pub mod target_reason;
 pub mod time;
 pub mod topic;

@@ -66,6 +66,10 @@ pub struct MessageView<'a> {
     /// The run, if a schedule has sent it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleOrigin>,
+    /// The id of its trace, if it was sent with a `traceparent` or the hub records traces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub trace_id: Option<Cow<'a, str>>,
     /// True if the hub keeps the target's response as `reply`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
@@ -112,6 +116,9 @@ pub struct MessageView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, example = "exhausted"))]
     pub reason: Option<Cow<'a, str>>,
+    /// What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_reason: Option<String>,
     /// When it became a dead letter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
@@ -284,7 +291,7 @@ pub struct MessageOutcomeView {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WaitingFor {
     /// `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`,
-    /// `fan_out`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
+    /// `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
     /// `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
     /// For a participant also `transactions_resume`.
     #[cfg_attr(feature = "openapi", schema(value_type = String, example = "circuit_breaker"))]
@@ -330,6 +337,11 @@ pub struct MessagePage<'a> {
     /// Where the next page starts; null at the end.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub next_cursor: Option<String>,
+    /// Present if the search ran out of time before the page was full: it has covered the messages back to this time. It goes on
+    /// at `next_cursor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub searched_to: Option<Timestamp>,
 }
 
 /// A message that was accepted.

@@ -88,6 +88,8 @@ impl MessageView<'_> {
             waiting_for: _,
             reason: _,
             dead_at: _,
+            target_reason: _,
+            trace_id: _,
             attempts: _,
             reply: _,
             copies: _,

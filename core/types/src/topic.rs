@@ -17,11 +17,24 @@ pub struct TopicInput {
     pub label: Option<String>,
 }
 
+/// A [`SubscribeInput`] without a backfill.
+// The client has released it, so it cannot get new fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct SubscriptionInput {
+    /// See [`SubscribeInput::message_types`].
+    pub message_types: Vec<String>,
+    /// See [`SubscribeInput::metadata`].
+    pub metadata: BTreeMap<String, Vec<String>>,
+    /// See [`SubscribeInput::label`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+}
+
 /// Which publications a subscriber gets. A publication must pass both filters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = SubscriptionInput))]
 #[cfg_attr(feature = "openapi", schema(example = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}})))]
-pub struct SubscriptionInput {
+pub struct SubscribeInput {
     /// Patterns of message types, in which `*` stands for any characters; all types if empty.
     #[cfg_attr(feature = "openapi", schema(required = false, max_items = 100))]
     pub message_types: Vec<String>,
@@ -32,6 +45,58 @@ pub struct SubscriptionInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
     pub label: Option<String>,
+    /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or later, unless it has
+    /// had them. Needs the scope `topics:manage`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub since: Option<Timestamp>,
+    /// With `since`: the maximum rate of the backfill; default 1,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
+    pub rate_per_second: Option<u32>,
+    /// With `since`: only count the publications, and change nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
+}
+
+/// The job that gives a subscriber earlier publications.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BackfillView {
+    /// Its number among the jobs on messages.
+    pub job: u64,
+    /// It takes the publications that were accepted at this time or later.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
+    pub since: Timestamp,
+    /// `running`, `waiting` for room in the subscriber's backlog, `stopping`, `stopped` or `finished`.
+    pub status: String,
+    /// How many publications the subscriber lacked; null until they are counted.
+    #[cfg_attr(feature = "openapi", schema(required = true))]
+    pub matched: Option<u64>,
+    /// How many it has copied.
+    pub done: u64,
+    /// How many had expired, or were erased.
+    pub skipped: u64,
+    /// How many were gone before their turn: retention has overtaken the job, or a changed filter or rule excludes them.
+    pub failed: u64,
+    /// Whether the copies of new publications with an ordering key still wait for it.
+    pub holds_new_copies: bool,
+}
+
+/// What a backfill would do now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BackfillPreview {
+    /// How many publications it would copy, counted up to 10,000.
+    pub matched: u64,
+    /// Whether there may be more than were counted.
+    pub more: bool,
+    /// How many others it would skip, because they have expired or are erased.
+    pub skipped: u64,
+    /// True for a new subscription: each ordering key arrives in order. An existing one gets what it lacks at the end of each key.
+    pub in_order: bool,
+    /// True if it would start nothing, because the last backfill reaches as far back.
+    pub is_repeat: bool,
 }
 
 /// The subscription of a service to a topic.
@@ -47,6 +112,20 @@ pub struct SubscriptionView {
     /// Names the manifest that manages it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// True if the topic's access rule does not allow the subscriber, which then gets no copies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub denied: bool,
+    /// Its last backfill, while the hub remembers the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backfill: Option<BackfillView>,
+    /// The result of a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<BackfillPreview>,
+    /// Set if the request's `since` reaches further back than the history. Publications before this time are deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
+    pub history_since: Option<Timestamp>,
 }
 
 /// A topic.

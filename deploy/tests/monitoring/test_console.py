@@ -10,6 +10,7 @@ import os
 import re
 import signal
 import subprocess
+import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -198,8 +199,8 @@ def test_a_message_is_found_by_its_correlation_id(browser: Browser, nodes: list[
     page.keyboard.press("/")
     page.keyboard.type("B-77")
     page.keyboard.press("Enter")
-    expect(page.locator("#list tbody tr")).to_have_count(1)
-    page.locator("#list tbody a").first.focus()
+    expect(page.locator("#list li")).to_have_count(1)
+    page.locator("#list li a").first.focus()
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("Delivered")
     page.goto(f"/ui/find?q={message}")
@@ -244,7 +245,8 @@ def everything(nodes: list[Node], publication: str) -> tuple[str, ...]:
     command(nodes[0], "schedules", "set", "report", *report, "--content", json.dumps(NASTY))
     command(nodes[0], "schedules", "run", "report")
     others = (f"/transactions/{begun['id']}", f"/sagas/{stuck_saga(nodes[0], NASTY)}", "/schedules/report")
-    return (*PAGES, f"/messages/{message}", "/services/archive", *others, *of_topic)
+    searches = (f"/timeline?correlation_id={urllib.parse.quote(NASTY)}", "/sagas?status=ended")
+    return (*PAGES, f"/messages/{message}", "/services/archive", *others, *of_topic, *searches)
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (360, "dark")])

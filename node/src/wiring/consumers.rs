@@ -81,6 +81,7 @@ pub(super) fn start(
         node,
         queue: Arc::clone(queue),
         store: Arc::clone(&groups.messages.store),
+        backfills: Arc::clone(&groups.messages.backfills),
         control: groups.proposals(),
         registry: groups.state.clone(),
         is_delivering: Arc::new(move || delivery.is_delivering()),

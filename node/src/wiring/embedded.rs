@@ -126,6 +126,7 @@ pub(crate) async fn open(
     });
     Ok(MessagePlane {
         transactions: Arc::clone(&store) as _,
+        backfills: Arc::clone(&store) as _,
         audit: Arc::clone(&store) as _,
         queue: Arc::clone(&store) as _,
         consumers: Arc::clone(&store) as _,

@@ -41,6 +41,7 @@ pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandl
         leadership: leadership.clone(),
         control: groups.proposals(),
         store: Arc::clone(&groups.messages.store),
+        backfills: Arc::clone(&groups.messages.backfills),
         cache: Arc::clone(&cache.port),
         backlog: context.settings.select(|config| config.messages.backlog()),
         max_age: context.settings.select(|config| config.messages.max_age),

@@ -1,9 +1,10 @@
-//! Groups the newest dead letters by target and cause.
+//! Groups the newest dead letters by target, type and cause.
 
 use std::time::Instant;
 
 use hub_core::id::ServiceName;
 use hub_core::message::{DeadGroup, DeadGroups};
+use hub_core::target_reason;
 use hub_core::time::Moment;
 use sqlx::postgres::PgRow;
 
@@ -38,12 +39,14 @@ macro_rules! groups {
             "WITH newest AS MATERIALIZED (",
             newest!($($target)?),
             " LIMIT $1), letters AS MATERIALIZED ( \
-              SELECT m.target_service, m.dead_reason, m.error_message, m.processed_at, m.id \
+              SELECT m.target_service, m.dead_reason, m.error_message, m.message_type, m.processed_at, m.id, \
+               (SELECT a.response FROM attempts a WHERE a.id = ANY (ARRAY[m.id]) ORDER BY a.number DESC LIMIT 1) AS response \
               FROM newest n JOIN messages m ON m.id = ANY (ARRAY[n.id]) \
               WHERE $2::text IS NULL OR m.sender_service = $2 OR m.target_service = $2) \
-             SELECT l.target_service, l.dead_reason, l.error_message, count(*) AS count, hub_millis(min(l.processed_at)) AS oldest, \
+             SELECT l.target_service, l.dead_reason, l.error_message, l.message_type, l.response, \
+             count(*) AS count, hub_millis(min(l.processed_at)) AS oldest, \
              hub_millis(max(l.processed_at)) AS newest, max(l.id::text COLLATE \"C\")::uuid AS example, hub_millis(hub_now()) AS now \
-             FROM letters l GROUP BY 1, 2, 3 ORDER BY 4 DESC, 1, 2, 3"
+             FROM letters l GROUP BY 1, 2, 3, 4, 5"
         )
     };
 }
@@ -80,7 +83,7 @@ pub(super) async fn dead_groups(
     let more = pool.read(during, deadline, more).await?;
     let more = more.first().map_or(Ok(false), row::scalar)?;
     let groups = groups.iter().map(|row| read_group(row, before, after)).collect::<Result<_, _>>()?;
-    Ok(DeadGroups { groups, complete: !more })
+    Ok(DeadGroups::new(groups, !more))
 }
 
 /// `before` and `after`: this node's clock around the statement.
@@ -90,6 +93,8 @@ fn read_group(row: &PgRow, before: Moment, after: Moment) -> Result<DeadGroup, P
         target: row::service(row, "target_service")?,
         reason: row::get::<&str>(row, "dead_reason")?.into(),
         error: row::text(row, "error_message")?,
+        message_type: row::get::<&str>(row, "message_type")?.into(),
+        target_reason: row::get::<Option<&str>>(row, "response")?.and_then(target_reason::from_response),
         count: row::get::<i64>(row, "count")?.cast_unsigned(),
         oldest: offset.to_cluster_time(row::time(row, "oldest")?),
         newest: offset.to_cluster_time(row::time(row, "newest")?),

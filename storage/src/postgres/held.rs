@@ -23,7 +23,7 @@ pub(super) const END_HOLD: &str = include_str!("sql/end_hold.sql");
 pub(super) static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT h.id, h.sender, h.target, h.ordering_key, hub_millis(h.created_at) AS created_at, {} FROM held h \
-         WHERE h.id > $1 AND h.id < hub_id_at(hub_time($2)) ORDER BY h.id LIMIT $3",
+         WHERE h.id > $1 AND h.id < hub_id_at(hub_time($2)) AND h.backfill_topic IS NULL ORDER BY h.id LIMIT $3",
         tables::held::select_list()
     )
 });

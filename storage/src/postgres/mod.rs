@@ -10,6 +10,7 @@
 mod accept;
 mod archive;
 mod audit;
+mod backfills;
 mod backlog;
 mod blocked_keys;
 mod breaker_projection;

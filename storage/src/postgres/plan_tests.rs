@@ -23,7 +23,7 @@ use super::{
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-fn statements() -> [(&'static str, &'static str); 54] {
+fn statements() -> [(&'static str, &'static str); 57] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
     [
         ("promote", PROMOTE.as_str()),
@@ -80,6 +80,9 @@ fn statements() -> [(&'static str, &'static str); 54] {
         ("prune archive", archive::PRUNE),
         ("list archive", archive::LIST),
         ("erase", super::erasure::ERASE),
+        ("last attempts", record::SELECT_LAST_ATTEMPTS.as_str()),
+        ("record a copy", super::backfills::RECORD_COPY),
+        ("held copies", super::backfills::SELECT_COPIES),
     ]
 }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use hub_core::id::{MessageId, NodeId};
-use hub_core::message::{ClaimHolder, ClaimSummary, Record, Summary};
+use hub_core::message::{Attempt, ClaimHolder, ClaimSummary, Record, Summary};
 use hub_core::port::{Clock, Consistency, StoreError};
 use hub_core::time::{Moment, Timestamp};
 use sqlx::PgConnection;
@@ -46,6 +46,14 @@ pub(super) static SELECT_MANY: LazyLock<String> = LazyLock::new(|| {
         "SELECT {} FROM unnest($1::uuid[]) AS u(id) JOIN messages m ON m.id = ANY (ARRAY[u.id]) \
          LEFT JOIN deliveries d ON d.id = ANY (ARRAY[m.id])",
         record_columns()
+    )
+});
+
+pub(super) static SELECT_LAST_ATTEMPTS: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT u.id, a.* FROM unnest($1::uuid[]) AS u(id) CROSS JOIN LATERAL (SELECT {} FROM \
+         (SELECT * FROM attempts l WHERE l.id = ANY (ARRAY[u.id]) ORDER BY l.number DESC LIMIT 1) AS t) AS a",
+        attempts::select_list()
     )
 });
 
@@ -93,6 +101,23 @@ pub(super) async fn get_one(
     let Some(row) = rows.first() else { return Ok(None) };
     let record = read_record(row, before, inner.ports.clock.moment())?;
     Ok(Some(Record { attempts: attempts::read(row)?, ..record }))
+}
+
+/// The last attempt of each message that has one.
+pub(super) async fn last_attempts(
+    inner: &Inner,
+    ids: &[MessageId],
+    deadline: Instant,
+) -> Result<HashMap<MessageId, Attempt>, PgError> {
+    let query = || sqlx::query(SELECT_LAST_ATTEMPTS.as_str()).bind(array(ids, |id| id.0));
+    let rows = inner.reads.read("reading attempts", deadline, query).await?;
+
+    let mut last = HashMap::new();
+    for row in &rows {
+        let id = row::message_id(row, "id")?;
+        last.extend(attempts::read(row)?.pop().map(|attempt| (id, attempt)));
+    }
+    Ok(last)
 }
 
 /// Reads those of `ids` that exist, in any order, without attempts.

@@ -8,7 +8,9 @@ use async_trait::async_trait;
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::Settlement;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
+use hub_core::message::{
+    Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
+};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
     DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore, QueueSignal,
@@ -100,6 +102,14 @@ impl MessageStore for Store {
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
         let deadline = self.inner.default_deadline();
         list::list(&self.inner, filter, after, limit, deadline).await.map_err(PgError::into_read_error)
+    }
+
+    async fn last_attempts(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<HashMap<MessageId, Attempt>, StoreError> {
+        record::last_attempts(&self.inner, ids, deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn dead_groups(

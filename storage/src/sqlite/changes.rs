@@ -1,7 +1,7 @@
 //! Rows that have left the working set for the database, and the order in which they are written.
 
 use hub_core::id::MessageId;
-use hub_core::message::{Attempt, HoldKind, NewMessage};
+use hub_core::message::{Attempt, HoldKind};
 use sqlx::SqliteConnection;
 
 use super::command::ArchiveEntry;
@@ -29,11 +29,15 @@ pub(super) struct ChangeSet {
 
 impl ChangeSet {
     pub(super) async fn write(self, connection: &mut SqliteConnection) -> Result<(), DbError> {
-        let holds: Vec<(&NewMessage, &HoldKind)> = self
-            .inserts
-            .iter()
-            .filter_map(|insert| Some((&*insert.message, insert.message.hold.as_ref()?)))
-            .collect();
+        let (mut holds, mut held_copies) = (Vec::new(), Vec::new());
+        for insert in &self.inserts {
+            match &insert.message.hold {
+                Some(HoldKind::Backfill) => held_copies.push((&*insert.message, insert.seq)),
+                Some(hold) => holds.push((&*insert.message, hold)),
+                None => {}
+            }
+        }
+
         messages::insert(connection, &self.inserts).await?;
         messages::update(connection, &self.updates).await?;
         deliveries::delete(connection, &self.closed).await?;
@@ -43,6 +47,7 @@ impl ChangeSet {
         audit::insert(connection, &self.audits).await?;
         // In this order, because a new message may already have been released.
         held::insert(connection, &holds).await?;
+        held::insert_copies(connection, &held_copies).await?;
         held::delete(connection, &self.ended_holds).await?;
         archive::insert(connection, &self.archived).await
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{DeadGroup, DeadGroups, Filter, Status};
+use hub_core::message::{Attempt, DeadGroup, DeadGroups, Filter, NewMessage, Status};
 
 use super::fixtures::service;
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
@@ -31,6 +31,26 @@ impl Harness {
             "a burial"
         );
         Ok(id)
+    }
+
+    /// Ends the next attempt at this target with a rejection.
+    async fn reject(&self, target: &str, response: &str) -> CaseResult {
+        let claim = self.claim_one(target).await?.claim;
+        let attempt = Attempt {
+            number: claim.attempt,
+            node: claim.owner,
+            instance: None,
+            started_at: self.now(),
+            duration_ms: 1,
+            outcome: AttemptOutcome::Rejected,
+            http_status: Some(422),
+            error_class: None,
+            response: Some(response.into()),
+        };
+
+        let dead = Settlement::without_attempt(claim, SettleOutcome::Dead(DeadReason::Rejected));
+        ensure!(self.settle_raw(Settlement { attempt: Some(attempt), ..dead }).await?, "the rejection");
+        Ok(())
     }
 
     async fn groups(&self, target: Option<&str>, visible_to: Option<&str>) -> Result<DeadGroups, Failure> {
@@ -75,10 +95,13 @@ pub(super) async fn groups_by_cause(harness: &Harness) -> CaseResult {
     let discarded = harness.send_dead_letter(9, "a", "y", Exhausted, Some("refused")).await?;
     harness.store.discard(discarded, harness.deadline()).await?;
 
+    let message_type = harness.get(discarded).await?.message.message_type;
     let group = |target: &ServiceName, reason: DeadReason, error: Option<&str>, of: &[usize]| DeadGroup {
         target: target.clone(),
         reason: reason.as_str().into(),
         error: error.map(Arc::from),
+        message_type: message_type.clone(),
+        target_reason: None,
         count: of.len() as u64,
         oldest: at(of.first().map_or(0, |number| *number as u64)),
         newest: at(of.last().map_or(0, |number| *number as u64)),
@@ -102,6 +125,42 @@ pub(super) async fn groups_by_cause(harness: &Harness) -> CaseResult {
     ensure_eq!(harness.groups(None, Some("a")).await?.groups, of_a, "from one sender");
     ensure_eq!(harness.groups(None, Some("y")).await?.groups, [other], "to oneself");
     ensure!(harness.groups(Some("y"), Some("b")).await?.groups.is_empty(), "those of others are shown");
+    Ok(())
+}
+
+pub(super) async fn groups_by_type_and_by_the_reason_in_the_last_response(harness: &Harness) -> CaseResult {
+    let letters = [
+        ("created", r#"{"error": "validation failed", "request": 1}"#),
+        ("created", r#"{"error": "validation failed", "request": 2}"#),
+        ("created", "no such guild"),
+        ("levelled", "no such guild"),
+    ];
+    for (number, (message_type, last_response)) in (0..).zip(letters) {
+        let message = NewMessage { message_type: message_type.into(), ..harness.message(number, "a", "x")? };
+        let id = harness.accept(message).await?.id;
+
+        harness.reject("x", "an earlier response").await?;
+        harness.store.replay(id, harness.deadline()).await?;
+        harness.reject("x", last_response).await?;
+    }
+
+    let groups = harness.groups(None, None).await?.groups;
+    let found: Vec<_> = groups
+        .iter()
+        .map(|group| (group.count, &*group.message_type, group.target_reason.as_deref()))
+        .collect();
+    let expected = [
+        (2, "created", Some("validation failed")),
+        (1, "created", Some("no such guild")),
+        (1, "levelled", Some("no such guild")),
+    ];
+    ensure_eq!(found, expected, "the groups");
+
+    let mut listed = harness.store.list(&Filter::default(), None, 10).await?.items;
+    harness.store.load_last_attempts(&mut listed, harness.deadline()).await?;
+    let count =
+        listed.iter().filter(|record| record.target_reason().as_deref() == Some("no such guild")).count();
+    ensure_eq!(count, 2, "listed with a reason");
     Ok(())
 }
 

@@ -52,6 +52,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             strict: false,
             replaces: None,
             topic_as_of: Some(now.as_millis()),
+            backfill: true,
             erased_at: None,
             topic: Some(sender),
             publication_id: Some(id),

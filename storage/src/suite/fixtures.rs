@@ -291,6 +291,11 @@ impl Harness {
 
     /// Leases up to `count` messages to a consumer.
     pub(super) async fn take(&self, target: &str, count: u32) -> Result<Vec<Claimed>, Failure> {
+        if self.has_broker {
+            // This store also ends leases in the background. If it has just tried, `take` does not try again, but `due` does.
+            self.queue.due().await?;
+        }
+
         let take = Take { target: service(target)?, count, max_bytes: u64::MAX, lease: LEASE };
         Ok(self.consumers.take(take, self.deadline()).await?)
     }

@@ -6,6 +6,7 @@
 mod accept;
 mod archive;
 mod audit;
+mod backfills;
 mod blocked_keys;
 mod dead_groups;
 mod erasure;
@@ -34,7 +35,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::port::{
-    AuditLog, BacklogLimits, ConsumerQueue, DeliveryQueue, MessageStore, StoreError, TransactionStore,
+    AuditLog, BackfillStore, BacklogLimits, ConsumerQueue, DeliveryQueue, MessageStore, StoreError,
+    TransactionStore,
 };
 use hub_core::time::Timestamp;
 
@@ -50,6 +52,8 @@ pub struct Harness {
     pub store: Arc<dyn MessageStore>,
     /// The part of the store that transactions use.
     pub transactions: Arc<dyn TransactionStore>,
+    /// The part of the store that backfills use.
+    pub backfills: Arc<dyn BackfillStore>,
     /// The part of the store that records operators' actions.
     pub audit: Arc<dyn AuditLog>,
     /// The queue of the node that delivers.
@@ -236,6 +240,9 @@ pub fn cases() -> Vec<Case> {
         held::tells_what_is_held_and_for_whom,
         held::releases_more_than_the_backlog_may_hold,
         held::wakes_the_dispatcher_when_it_is_released,
+        backfills::held_copies_pass_a_full_backlog_and_are_released_in_the_order_of_their_writes,
+        backfills::a_publication_records_each_subscriber_once,
+        dead_groups::groups_by_type_and_by_the_reason_in_the_last_response,
         archive::keeps_what_has_ended,
         archive::forgets_what_ended_long_ago,
         erasure::removes_content_metadata_and_responses_and_keeps_the_record,

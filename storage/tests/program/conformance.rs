@@ -32,6 +32,7 @@ async fn with_harness(formats: Formats, case: impl AsyncFnOnce(&Harness) -> Case
     let harness = Harness {
         store: Arc::new(store.clone()),
         transactions: Arc::new(store.clone()),
+        backfills: Arc::new(store.clone()),
         audit: Arc::new(store.clone()),
         consumers: Arc::new(store.clone()),
         queue: Arc::new(store),

@@ -167,6 +167,12 @@ fn with_key_and_extras() -> Insert {
     insert
 }
 
+fn with_held_copy() -> Insert {
+    let mut insert = with_key_and_extras();
+    insert.items[0].message.hold = Some(HoldKind::Backfill);
+    insert
+}
+
 fn settlements_v2() -> Vec<Settlement> {
     let mut all = settlements();
     all[0].urgent = true;
@@ -234,6 +240,8 @@ fn commands() -> Vec<(&'static str, Command)> {
                 at: at(9),
             }),
         ),
+        ("record_copy", Command::RecordCopy { publication: id(1), subscriber: "stock".parse().unwrap() }),
+        ("insert_held_copy", Command::Insert(with_held_copy())),
         ("extend_leases", Command::ExtendLeases(Duration::from_secs(10))),
         (
             "ack_v2",

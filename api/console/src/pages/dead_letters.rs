@@ -1,4 +1,4 @@
-//! Messages that the hub gave up on, by service and cause.
+//! Messages that the hub gave up on, by service, type and cause.
 
 use futures::future::try_join;
 use hub_types::command;
@@ -11,7 +11,8 @@ use crate::page::Page;
 use crate::request::PageRequest;
 
 /// The parameters of the API that the page offers.
-pub(crate) const FILTER: [&str; 4] = ["service", "sender_service", "message_type", "correlation_id"];
+pub(crate) const FILTER: [&str; 7] =
+    ["service", "sender_service", "message_type", "correlation_id", "reason", "error", "target_reason"];
 
 /// Groups, jobs and the newest messages.
 pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {

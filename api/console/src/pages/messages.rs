@@ -18,8 +18,15 @@ use crate::query::Params;
 use crate::request::PageRequest;
 
 /// The parameters of the API that the page offers.
-pub(crate) const FILTER: [&str; 6] =
-    ["status", "target_service", "sender_service", "message_type", "correlation_id", "ordering_key"];
+pub(crate) const FILTER: [&str; 7] = [
+    "status",
+    "target_service",
+    "sender_service",
+    "message_type",
+    "correlation_id",
+    "ordering_key",
+    "history",
+];
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
@@ -27,10 +34,13 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
     let (page, _) =
         listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &FILTER, &extra).await?;
-    let [status, target, sender, message_type, correlation_id, key] =
+    let [status, target, sender, message_type, correlation_id, key, history] =
         FILTER.map(|name| request.query().text(name));
     let age = if since.is_some() { request.query().text("since") } else { "" };
-    let command = command::messages_list(status, target, sender, message_type, correlation_id, key, age);
+    let mut command = command::messages_list(status, target, sender, message_type, correlation_id, key, age);
+    if history == "true" {
+        command.push_str(" --history");
+    }
     Ok(Page { command, ..page })
 }
 

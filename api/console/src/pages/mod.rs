@@ -11,14 +11,21 @@ pub(crate) mod sagas;
 pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod services;
+pub(crate) mod timeline;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
+use jiff::{SignedDuration, Timestamp};
 use minijinja::{Value, context};
 
 use crate::page::Page;
 use crate::query::Params;
 use crate::request::PageRequest;
+
+/// Whether a page whose search began at this time is cheap enough to be kept up to date.
+fn is_live(began: Timestamp) -> bool {
+    Timestamp::now().duration_since(began) < SignedDuration::from_millis(500)
+}
 
 /// The query of the next page of a list; none at the end.
 fn next_page_query(query: &Params, names: &[&str], response: &serde_json::Value) -> Option<String> {
@@ -37,13 +44,18 @@ async fn list(
     let all: Vec<&str> = names.iter().copied().chain(["cursor"]).collect();
     let selected = query.select(&all, extra);
     let api_path = if selected.is_empty() { path.to_owned() } else { format!("{path}?{selected}") };
+
+    let began = Timestamp::now();
     let response = request.get(&api_path).await?;
+
     // Pages have `since` where the API has a time.
     let own: Vec<&str> = names.iter().copied().chain(["since"]).collect();
     let asked: std::collections::BTreeMap<&str, &str> = query.iter().collect();
     let data = context! {
         items => Value::from_serialize(&response["items"]),
         next => next_page_query(query, &own, &response),
+        searched_to => response["searched_to"].as_str(),
+        live => is_live(began),
         asked,
         filtered => names.iter().any(|name| query.get(name).is_some()),
         selection => query.select(&own, &[]),

@@ -13,8 +13,12 @@ use crate::request::PageRequest;
 
 /// The list.
 pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
-    let (page, _) = listed(&request, ("sagas.html", "Sagas"), "/api/v1/sagas", &["status"], &[]).await?;
-    Ok(Page { command: command::sagas_list(request.query().text("status")), ..page })
+    let names = ["status", "idempotency_key", "owner"];
+    let (page, _) = listed(&request, ("sagas.html", "Sagas"), "/api/v1/sagas", &names, &[]).await?;
+
+    let values = names.map(|name| request.query().text(name).to_owned());
+    let command = command::render("sagas list --status={} --idempotency-key={} --owner={}", &values);
+    Ok(Page { command, ..page })
 }
 
 /// One saga, with the messages of all its steps in order.

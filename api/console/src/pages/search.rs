@@ -35,5 +35,5 @@ pub(crate) async fn search(State(console): State<Arc<Console>>, parts: Parts) ->
             Err(problem) => return problem_page(&request, &problem).await,
         }
     }
-    Redirect::to(&format!("{HOME}/messages?correlation_id={part}")).into_response()
+    Redirect::to(&format!("{HOME}/timeline?correlation_id={part}")).into_response()
 }

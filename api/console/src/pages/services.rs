@@ -13,6 +13,7 @@ use super::list as listed;
 use super::messages::path_segment;
 use crate::advice::advise;
 use crate::api::{ApiResponse, Problem};
+use crate::filters::rate_unit;
 use crate::page::Page;
 use crate::request::PageRequest;
 use crate::{bulk, stats};
@@ -27,7 +28,11 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
         listed(&request, ("services.html", "Services"), "/api/v1/stats/services", &names, &[]).await?;
     let query = request.query();
     let unsorted = query.select(&["status", "tag", "range"], &[]);
-    let data = context! { unsorted, coverage => Value::from_serialize(&response["coverage"]), ..page.data };
+    let items = response["items"].as_array().into_iter().flatten();
+    let unit = rate_unit(items.filter_map(|item| item["traffic"]["rate"].as_f64()));
+
+    let data =
+        context! { unsorted, unit, coverage => Value::from_serialize(&response["coverage"]), ..page.data };
     Ok(Page { data, command: command::services_list(query.text("status"), query.text("tag")), ..page })
 }
 

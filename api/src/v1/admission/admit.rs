@@ -295,6 +295,9 @@ impl<'a> Admission<'a> {
                 None
             }
             None if is_publication => Some(unknown_topic(&message.target)),
+            None if cache.state.deleted_topics.contains_key(&message.target) => {
+                Some(deleted_topic(&message.target))
+            }
             None => Some(unknown_target(&message.target)),
         })
     }
@@ -482,6 +485,12 @@ fn topic_has_no_reply(name: &ServiceName) -> Problem {
 
 fn unknown_target(name: &ServiceName) -> Problem {
     Problem::new(code::UNKNOWN_TARGET, format!("no service {name} is registered"))
+}
+
+/// The command line recognises this case by the command.
+fn deleted_topic(name: &ServiceName) -> Problem {
+    let create = hub_types::command::topics_create(name);
+    Problem::new(code::UNKNOWN_TARGET, format!("the topic {name} was deleted: `{create}` creates it again"))
 }
 
 fn type_rejected(service: &Service, message_type: &str) -> Problem {

@@ -1,12 +1,14 @@
-//! Groups dead letters by target and cause, to show what went wrong without going through thousands of them.
+//! Groups dead letters by target, type and cause, to show what went wrong without going through thousands of them.
 
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use hub_core::access::Scope;
 use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
-use hub_core::message::DeadGroup;
+use hub_core::message::{DeadGroup, DeadGroups};
+use hub_core::target_reason::NONE;
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -19,8 +21,6 @@ use crate::v1::message::{NAME, visible_to};
 
 /// Limit on the dead letters counted, which bounds the time a response takes.
 const MAX_COUNTED: u32 = 10_000;
-/// The value of `error` for dead letters without an error message.
-const NO_ERROR: &str = "none";
 
 /// Dead letters, grouped.
 #[derive(Debug, Serialize, ToSchema)]
@@ -31,7 +31,7 @@ pub struct DeadLetterGroups {
     pub complete: bool,
 }
 
-/// Dead letters for one service that have the same cause.
+/// Dead letters for one service that have the same type and cause.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeadLetterGroup {
     /// The service that they were for.
@@ -43,6 +43,12 @@ pub struct DeadLetterGroup {
     /// The last error; null if no attempt was made.
     #[schema(value_type = Option<String>, required = true, example = "could not connect to the target")]
     pub error_message: Option<Arc<str>>,
+    /// Their type.
+    #[schema(value_type = String)]
+    pub message_type: Arc<str>,
+    /// What the target has said in its last response or nack; null if nothing, or if the caller may not read contents.
+    #[schema(required = true, example = "validation failed")]
+    pub target_reason: Option<String>,
     /// How many there are.
     pub count: u64,
     /// When the first of them became a dead letter.
@@ -54,7 +60,7 @@ pub struct DeadLetterGroup {
     /// One of them, as an example: the message that was accepted last.
     #[schema(value_type = String, format = "uuid")]
     pub example: MessageId,
-    /// The parameters with which `GET /dead-letters` lists exactly this group.
+    /// The parameters with which `GET /dead-letters` lists exactly this group. As the filter of a job, they take exactly this group.
     pub filter: DeadLetterFilter,
 }
 
@@ -70,32 +76,76 @@ pub struct DeadLetterFilter {
     /// `error`.
     #[schema(value_type = String, example = "could not connect to the target")]
     pub error: Arc<str>,
+    /// `message_type`.
+    #[schema(value_type = String)]
+    pub message_type: Arc<str>,
+    /// `target_reason`; left out if the caller may not read contents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_reason: Option<String>,
 }
 
-impl From<DeadGroup> for DeadLetterGroup {
-    fn from(group: DeadGroup) -> Self {
-        let DeadGroup { target, reason, error, count, oldest, newest, example } = group;
+impl DeadLetterGroup {
+    fn new(group: DeadGroup, shows_reasons: bool) -> Self {
+        let DeadGroup { target, reason, error, message_type, target_reason, count, oldest, newest, example } =
+            group;
         let service: Arc<str> = target.as_str().into();
+
         let filter = DeadLetterFilter {
             service: Arc::clone(&service),
             reason: Arc::clone(&reason),
-            error: error.clone().unwrap_or_else(|| NO_ERROR.into()),
+            error: error.clone().unwrap_or_else(|| NONE.into()),
+            message_type: Arc::clone(&message_type),
+            target_reason: shows_reasons.then(|| target_reason.clone().unwrap_or_else(|| NONE.to_owned())),
         };
-        Self { service, reason, error_message: error, count, oldest, newest, example, filter }
+        Self {
+            service,
+            reason,
+            error_message: error,
+            message_type,
+            target_reason,
+            count,
+            oldest,
+            newest,
+            example,
+            filter,
+        }
     }
 }
 
-/// The parameters for a cause, in the form of a [`Filter`](hub_core::message::Filter).
-pub(super) fn cause_filter(params: &mut Params) -> (Option<DeadReason>, Option<Arc<str>>) {
-    let reason = params.parsed("reason", &one_of(DeadReason::ALL.map(DeadReason::as_str)));
-    let error = params.text("error").map(|error| if error == NO_ERROR { "".into() } else { error.into() });
-    (reason, error)
+/// The conditions of a list on the cause. An empty text stands for none.
+pub(super) struct CauseFilter {
+    pub(super) reason: Option<DeadReason>,
+    pub(super) error: Option<Arc<str>>,
+    pub(super) target_reason: Option<Arc<str>>,
+}
+
+impl CauseFilter {
+    pub(super) fn from_params(params: &mut Params, caller: &Caller) -> Result<Self, Problem> {
+        let reason = params.parsed("reason", &one_of(DeadReason::ALL.map(DeadReason::as_str)));
+        let [error, target_reason] =
+            ["error", "target_reason"].map(|name| params.text(name).map(|text| exact_cause(&text)));
+
+        if target_reason.is_some() && !may_read_reasons(caller) {
+            caller.require(Scope::MessagesAdmin)?;
+        }
+        Ok(Self { reason, error, target_reason })
+    }
+}
+
+/// An error or a target's reason as a filter names it, in the form in which the core compares it.
+pub(crate) fn exact_cause(text: &str) -> Arc<str> {
+    if text == NONE { "".into() } else { text.into() }
+}
+
+/// A reason may quote the content, and `messages:track` lists the messages of all services without their contents.
+fn may_read_reasons(caller: &Caller) -> bool {
+    caller.0.has_scope(Scope::MessagesAdmin) || !caller.can_see_all()
 }
 
 /// Group dead letters
 ///
-/// By service, reason and error, so that you see what went wrong before you look at single messages. Counts the newest 10,000
-/// dead letters; may lag slightly behind writes.
+/// By service, reason, error, type and the target's reason, so that you see what went wrong before you look at single messages.
+/// Counts the newest 10,000 dead letters; may lag slightly behind writes.
 #[utoipa::path(
     get,
     path = "/api/v1/dead-letters/groups",
@@ -113,12 +163,23 @@ pub(super) async fn groups(
     let service = params.parsed("service", NAME);
     params.finish()?;
     let groups = hub.store.dead_groups(service.as_ref(), visible_to.as_ref(), MAX_COUNTED);
-    let found = hub.store_call(hub.deadline(), groups).await.map_err(read_problem)?;
+    let mut found = hub.store_call(hub.deadline(), groups).await.map_err(read_problem)?;
+
+    let shows_reasons = may_read_reasons(&caller);
+    if !shows_reasons {
+        let groups = found.groups.into_iter().map(|group| DeadGroup { target_reason: None, ..group });
+        found = DeadGroups::new(groups.collect(), found.complete);
+    }
 
     // The store cannot tell the caller's service from a topic of that name.
     let is_visible = |group: &DeadGroup| {
         visible_to.as_ref() != Some(&group.target) || caller.0.is_target(&group.target, group.example.time())
     };
-    let items = found.groups.into_iter().filter(is_visible).map(DeadLetterGroup::from).collect();
+    let items = found
+        .groups
+        .into_iter()
+        .filter(is_visible)
+        .map(|group| DeadLetterGroup::new(group, shows_reasons))
+        .collect();
     Ok(Json(DeadLetterGroups { items, complete: found.complete }))
 }

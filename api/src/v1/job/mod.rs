@@ -13,6 +13,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(crate) use preview::{exceeded_history, find_matches};
 pub use view::{JobExclusion, JobFilter, JobInput, JobPage, JobPreview, JobView};
 
 use hub_core::error::code;

@@ -111,7 +111,8 @@ async fn begin(
     if is_dry {
         return preview(hub, &change.caller, &spec).await;
     }
-    hub.require_formats(spec.action.formats(), "/action", hub.deadline()).await?;
+    let field = if spec.selector.has_exact_cause() { "/filter" } else { "/action" };
+    hub.require_formats(spec.formats(), field, hub.deadline()).await?;
     change.reason.clone_from(&spec.reason);
     let action = audit_action(spec.action);
     let target = audit_target(&spec);
@@ -131,6 +132,7 @@ const fn audit_action(action: Action) -> &'static str {
         Action::Cancel => "messages.cancel",
         Action::Resend => "messages.resend",
         Action::Erase => "messages.erase",
+        Action::Backfill => "topic.backfill",
     }
 }
 

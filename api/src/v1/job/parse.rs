@@ -13,6 +13,7 @@ use super::JobKind;
 use crate::extract::one_of;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
+use crate::v1::dead_letter::exact_cause;
 
 /// Default rate, in messages a second.
 const DEFAULT_RATE: u32 = 100;
@@ -93,12 +94,15 @@ fn selection(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Selector {
         status,
         reason,
         error_contains: reader.text("error_contains").map(Arc::from),
+        error: reader.text("error").map(|text| exact_cause(&text)),
+        target_reason: reader.text("target_reason").map(|text| exact_cause(&text)),
         http_status: reader.number("http_status", 100, 999).and_then(|status| status.try_into().ok()),
         after,
         before,
         ids: ids(reader),
         correlation_id: reader.text("correlation_id").map(Arc::from),
         with_copies: false,
+        subscriber: None,
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use axum::response::Response;
+use hub_core::control::State;
 use hub_core::job::{Action, Exclusion, JobCursor, JobSpec, scan};
 use hub_core::message::Record;
 use hub_core::time::Timestamp;
@@ -24,14 +25,40 @@ const PAGE_SIZE: u32 = 500;
 /// How long to count. Rare matches among very many messages take longer.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// What a job would take now.
+pub(crate) struct Matches {
+    pub(crate) count: u64,
+    /// Whether there may be more than were counted.
+    pub(crate) more: bool,
+    pub(crate) excluded: Vec<JobExclusion>,
+    newest: Vec<Record>,
+    sagas: u64,
+}
+
 pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<Response, Problem> {
+    let Matches { count, more, excluded, newest, sagas } =
+        find_matches(hub, &hub.view.current(), spec).await?;
+
+    let now = spec.started_at.plus(Duration::from_millis(1));
+    let after = spec.selector.after.filter(|_| spec.action == Action::Resend);
+    preview_response(caller, &newest, |newest| JobPreview {
+        matched: count,
+        more,
+        newest,
+        sagas: (spec.action == Action::Erase).then_some(sagas),
+        excluded,
+        cutoff: spec.selector.before.map_or(now, |before| before.min(now)),
+        history_since: after.and_then(|after| exceeded_history(hub, after)),
+    })
+}
+
+pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Result<Matches, Problem> {
     let deadline = hub.long_deadline();
     let enough = hub.clock.instant() + COUNT_TIMEOUT;
     let mut matched = HashSet::new();
     let mut excluded = BTreeMap::<Exclusion, JobExclusion>::new();
     let mut in_open_sagas = HashSet::new();
     let mut saga_count = 0;
-    let sagas = hub.view.current().sagas.clone();
 
     let mut newest = Vec::<Record>::new();
     let mut cursor = Some(JobCursor::default());
@@ -39,7 +66,7 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
         if matched.len() > MAX_COUNTED || hub.clock.instant() >= enough {
             break;
         }
-        let found = scan(&*hub.store, &sagas, spec, at, PAGE_SIZE, deadline);
+        let found = scan(&*hub.store, state, spec, at, PAGE_SIZE, deadline);
         let found = hub.store_call(deadline, found).await.map_err(read_problem)?;
         for (id, exclusion) in found.excluded {
             // Such a message is found both by itself and through its saga.
@@ -64,24 +91,19 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
         newest.truncate(MAX_SAMPLES);
         cursor = found.next;
     }
-    let more = cursor.is_some() || matched.len() > MAX_COUNTED;
-    let now = spec.started_at.plus(Duration::from_millis(1));
-    preview_response(caller, &newest, |newest| JobPreview {
-        matched: matched.len().min(MAX_COUNTED) as u64,
-        more,
-        newest,
-        sagas: (spec.action == Action::Erase).then_some(saga_count),
+
+    Ok(Matches {
+        count: matched.len().min(MAX_COUNTED) as u64,
+        more: cursor.is_some() || matched.len() > MAX_COUNTED,
         excluded: excluded.into_values().collect(),
-        cutoff: spec.selector.before.map_or(now, |before| before.min(now)),
-        history_since: exceeded_history(hub, spec),
+        newest,
+        sagas: saga_count,
     })
 }
 
-/// Where the history begins, if a resend asks for earlier messages.
-fn exceeded_history(hub: &Hub, spec: &JobSpec) -> Option<Timestamp> {
-    let after = spec.selector.after.filter(|_| spec.action == Action::Resend)?;
-
+/// Where the history begins, if that is later than `wanted`.
+pub(crate) fn exceeded_history(hub: &Hub, wanted: Timestamp) -> Option<Timestamp> {
     let measured = hub.cluster.status().store.and_then(|store| store.history_since);
-    let since = measured.unwrap_or_else(|| spec.started_at.minus(hub.options.get().retention));
-    (after < since).then_some(since)
+    let since = measured.unwrap_or_else(|| hub.clock.now().minus(hub.options.get().retention));
+    (wanted < since).then_some(since)
 }

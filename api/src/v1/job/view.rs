@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hub_core::id::MessageId;
 use hub_core::job::{Job, JobSpec, Selector};
+use hub_core::target_reason::NONE;
 use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -58,10 +59,19 @@ pub struct JobFilter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,
-    /// Their `error_message`, or the `error_class` of their last attempt, contains this text. Upper and lower case do not matter.
+    /// Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead letter contains this text.
+    /// Upper and lower case do not matter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub error_contains: Option<Arc<str>>,
+    /// Dead letters only: with exactly this `error_message`; `none`: without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub error: Option<Arc<str>>,
+    /// Dead letters only: with exactly this `target_reason`; `none`: without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub target_reason: Option<Arc<str>>,
     /// The target's last answer had this HTTP status.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 100, maximum = 999)]
@@ -97,6 +107,8 @@ impl From<&JobSpec> for JobFilter {
         let Selector { after, before, .. } = spec.selector;
         let selector = spec.selector.clone();
         let is_dead = spec.action.is_for_dead_letters();
+        let or_none = |text: Arc<str>| if text.is_empty() { NONE.into() } else { text };
+
         Self {
             service: selector.target.map(|name| name.to_string()),
             sender: selector.sender.map(|name| name.to_string()),
@@ -104,6 +116,8 @@ impl From<&JobSpec> for JobFilter {
             status: selector.status.map(|status| status.as_str()),
             reason: selector.reason,
             error_contains: selector.error_contains,
+            error: selector.error.map(or_none),
+            target_reason: selector.target_reason.map(or_none),
             http_status: selector.http_status,
             died_after: after.filter(|_| is_dead),
             died_before: before.filter(|_| is_dead),
@@ -164,6 +178,9 @@ pub struct JobView {
     pub action: &'static str,
     /// Which messages it takes.
     pub filter: JobFilter,
+    /// The service that gets the copies of a backfill.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscriber: Option<String>,
     /// Maximum rate.
     pub rate_per_second: u32,
     /// Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
@@ -180,7 +197,7 @@ pub struct JobView {
     pub done: u64,
     /// Messages that had changed or expired when their turn came. For an erasure, also those that have not ended.
     pub skipped: u64,
-    /// Messages that the store refused for good.
+    /// Messages that the store refused for good, or that retention deleted before a backfill got to them.
     pub failed: u64,
     /// Messages that it has not gone through; null until they are counted.
     #[schema(required = true)]
@@ -211,6 +228,7 @@ impl From<&Job> for JobView {
             id: job.id.0,
             action: job.spec.action.as_str(),
             filter: JobFilter::from(&job.spec),
+            subscriber: job.spec.selector.subscriber.as_ref().map(ToString::to_string),
             rate_per_second: job.spec.per_second,
             status: job.status().as_str(),
             waiting_for: job.waits_for.as_ref().map(ToString::to_string),

@@ -11,7 +11,7 @@ use crate::problem::Problem;
 /// Scopes that allow reading messages. The last two show those of all services; [`Scope::MessagesTrack`] hides their contents.
 pub(crate) const READERS: [Scope; 3] = [Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin];
 const DEFAULT_LIMIT: u32 = 50;
-const MAX_LIMIT: u32 = 500;
+pub(crate) const MAX_LIMIT: u32 = 500;
 /// The longest type or `correlation_id` of a message, in characters.
 const MAX_LABEL_LEN: usize = 255;
 /// The format of a parameter that names a service.
@@ -29,17 +29,20 @@ pub(crate) struct ListQuery {
 }
 
 impl ListQuery {
-    /// The target of a query for the messages of an ordering key.
-    pub(super) fn key_target(&self, key: &str) -> Result<&ServiceName, Problem> {
+    /// The target of a query for the messages of an ordering key. Only its history can be filtered further.
+    pub(super) fn key_target(&self, key: &str, history: bool) -> Result<&ServiceName, Problem> {
         let invalid =
             |detail| Problem::new(code::BAD_REQUEST, format!("in the query: `ordering_key` {detail}"));
         if !is_ordering_key(key) {
             return Err(invalid("must be 1 to 128 characters, none of them a control character"));
         }
+
         let has_others =
             Filter { target: None, visible_to: None, ..self.filter.clone() } != Filter::default();
-        let target = self.filter.target.as_ref().filter(|_| !has_others);
-        target.ok_or_else(|| invalid("needs `target_service`, and allows no other filter"))
+        if has_others && !history {
+            return Err(invalid("allows other filters only with `history`"));
+        }
+        self.filter.target.as_ref().ok_or_else(|| invalid("needs `target_service`"))
     }
 }
 
@@ -85,7 +88,8 @@ pub(crate) fn visible_to(caller: &Caller) -> Result<Option<ServiceName>, Problem
     caller.0.service.clone().ok_or_else(nobody).map(Some)
 }
 
-fn label(params: &mut Params, name: &str) -> Option<std::sync::Arc<str>> {
+/// Takes a type or a correlation id.
+pub(crate) fn label(params: &mut Params, name: &str) -> Option<std::sync::Arc<str>> {
     let text = params.text(name)?;
     if text.chars().count() > MAX_LABEL_LEN {
         params.invalid(format!("`{name}` is longer than any"));

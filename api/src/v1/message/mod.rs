@@ -5,6 +5,7 @@ mod batch_body;
 mod filter;
 mod original;
 mod read;
+mod search;
 mod send;
 mod two_phase;
 mod view;
@@ -22,8 +23,9 @@ pub use view::{CancelledView, HeldView};
 
 pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};
 
-pub(super) use filter::{NAME, READERS, list_query, visible_to};
+pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_to};
 pub(super) use read::{authorize_change, conflict, find, no_message, show};
+pub(super) use search::search;
 pub(super) use view::{page_response, preview_response};
 
 use crate::hub::Hub;

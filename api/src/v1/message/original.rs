@@ -5,7 +5,6 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
-use hub_core::topic::is_publication;
 use hub_types::resend::ResendError;
 
 use super::read::{audited_unless_sender, no_message};
@@ -68,7 +67,7 @@ impl OriginalMessage {
 
         check_successor(original, message)?;
         if let Some(mismatch) =
-            hub.view.with(|state| state.kind_mismatch(&original.target, is_publication(&record)))
+            hub.view.with(|state| state.kind_mismatch(&original.target, state.is_publication(&record)))
         {
             let detail =
                 format!("the original cannot be sent again: {}. Send a new message", mismatch.as_str());

@@ -18,7 +18,8 @@ use hub_types::command;
 use uuid::Uuid;
 
 use super::filter::{READERS, list_query};
-use super::view::{CancelledView, message_response, page_response};
+use super::search::{FoundMessages, search};
+use super::view::{CancelledView, message_response, search_response};
 use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView};
 use crate::extract::{Caller, HalfClose, Params, message_id};
@@ -171,15 +172,19 @@ pub(crate) async fn show(
     let held_back_by = held_back_by(hub, &mut record).await;
     let state = hub.view.current();
     let now = hub.clock.now();
-    let held_by =
-        if record.status == Status::Held { held_by(hub, record.message.id, &state).await? } else { None };
+    let held_by = if record.status == Status::Held { held_by(hub, &record, &state).await? } else { None };
     let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
     clear_overdue_attempt_time(&mut record, &state, now);
     message_response(caller, &record, held_back_by, waiting_for, consistency)
 }
 
 /// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.
-async fn held_by(hub: &Hub, id: MessageId, state: &control::State) -> Result<Option<HeldBy>, Problem> {
+async fn held_by(hub: &Hub, record: &Record, state: &control::State) -> Result<Option<HeldBy>, Problem> {
+    if record.message.publication().is_some() {
+        return Ok(Some(HeldBy::Hold(HoldKind::Backfill)));
+    }
+
+    let id = record.message.id;
     match joined_transaction(id, state) {
         Some(transaction) => Ok(Some(HeldBy::Joined(transaction))),
         None => Ok(read_hold(hub, id, hub.deadline()).await?.map(HeldBy::Hold)),
@@ -259,7 +264,8 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
 /// List messages
 ///
 /// Newest first, without attempts. Lists may lag slightly behind writes. A page may hold fewer than `limit` messages although
-/// more follow (large messages, rare matches): only a null `next_cursor` marks the end.
+/// more follow: only a null `next_cursor` marks the end. If matches are rare, a call searches for about a second, and
+/// `searched_to` says how far it has got.
 #[utoipa::path(
     get,
     path = "/api/v1/messages",
@@ -271,7 +277,8 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
-        ("ordering_key" = Option<String>, Query, description = "The open messages of this key, head first, even if that is a strict dead letter. Needs `target_service`, and allows no other filter."),
+        ("ordering_key" = Option<String>, Query, description = "The open messages of this key, head first, even if that is a strict dead letter. Needs `target_service`, and allows other filters only with `history`."),
+        ("history" = Option<bool>, Query, description = "With `ordering_key`: all stored messages of the key, newest first."),
         ("created_after" = Option<String>, Query, description = "Accepted at or after.", format = DateTime),
         ("created_before" = Option<String>, Query, description = "Accepted before.", format = DateTime),
         ("limit" = Option<u32>, Query, description = "1 to 500; default 50.", minimum = 1, maximum = 500),
@@ -285,19 +292,30 @@ pub(super) async fn list(
     mut params: Params,
 ) -> Result<Response, Problem> {
     let ordering_key = params.text("ordering_key");
+    let history = params.flag("history");
+    if history && ordering_key.is_none() {
+        params.invalid("`history` needs `ordering_key`");
+    }
     let query = list_query(params, &caller, "target_service", None)?;
-    let page = match &ordering_key {
-        Some(key) => hub.consumer_queue.list_key(query.key_target(key)?, key, query.after, query.limit),
-        None => hub.store.list(&query.filter, query.after, query.limit),
+    let key = ordering_key.as_deref();
+    let target = key.map(|key| query.key_target(key, history)).transpose()?;
+
+    let mut found = match target.zip(key) {
+        Some((target, key)) if !history => {
+            let page = hub.consumer_queue.list_key(target, key, query.after, query.limit);
+            let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+            FoundMessages { page, searched_to: None }
+        }
+        _ => search(&hub, &query, key).await?,
     };
-    let mut page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+
     let state = hub.view.current();
     let now = hub.clock.now();
-    for record in &mut page.items {
+    for record in &mut found.page.items {
         apply_breaker_delay(&hub, record);
         clear_overdue_attempt_time(record, &state, now);
     }
-    page_response(&caller, &page)
+    search_response(&caller, &found)
 }
 
 /// Cancel a message

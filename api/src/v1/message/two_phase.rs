@@ -106,6 +106,14 @@ async fn apply_decision(
     let is_own = caller.0.is_service(&record.message.sender);
     let HoldDecision { action, end, description, is_applied } = decision;
     let work = async {
+        let waits_for_backfill = record.status == Status::Held && record.message.publication().is_some();
+        if waits_for_backfill && end == HoldResolution::Release {
+            let detail = "this copy waits until its subscriber has the earlier publications: stop the backfill to release it";
+            return Err(Problem::new(code::MESSAGE_CONFLICT, detail)
+                .message_id(id)
+                .message_status(Status::Held.as_str()));
+        }
+
         let status =
             if record.status == Status::Held { end_hold(hub, caller, id, end).await? } else { record.status };
         if is_applied(status) {

@@ -9,11 +9,13 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Page, Record, Status};
 use hub_core::port::Consistency;
 use hub_core::topic::copies_of;
+use hub_core::trace::TraceContext;
 use hub_types::message::{AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageView, WaitingFor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
+use super::search::FoundMessages;
 use super::waiting::{correction_command, needs_correction};
 use crate::extract::Caller;
 use crate::problem::Problem;
@@ -30,6 +32,8 @@ fn message_view<'a>(
 ) -> Result<MessageView<'a>, serde_json::Error> {
     let message = &record.message;
     let dead = record.status == Status::DeadLetter;
+    let trace = message.traceparent.as_deref().and_then(TraceContext::parse);
+
     let view = MessageView {
         id: message.id,
         sender_service: Cow::Borrowed(message.sender.as_str()),
@@ -45,6 +49,7 @@ fn message_view<'a>(
         publication_id: message.publication().map(|(_, id)| id),
         saga: message.saga().map(|saga| saga.origin.clone()),
         schedule: message.schedule().cloned(),
+        trace_id: trace.map(|trace| Cow::Borrowed(trace.trace_id())),
         keep_reply: message.keeps_reply(),
         status: record.status.into(),
         retry_count: record.retry_count,
@@ -58,10 +63,13 @@ fn message_view<'a>(
         waiting_for: None,
         max_retries: message.max_retries,
         reason: record.dead_reason.as_deref().filter(|_| dead).map(Cow::Borrowed),
+        target_reason: record.target_reason(),
         dead_at: record.processed_at.filter(|_| dead),
         attempts: with_attempts.then(|| record.attempts.iter().map(AttemptView::from).collect()),
-        reply: record.reply(),
-        copies: copies_of(record).map(|copies| copies.into_iter().map(copy_view).collect()),
+        reply: record.reply().filter(|_| with_attempts),
+        copies: copies_of(record)
+            .filter(|_| with_attempts)
+            .map(|copies| copies.into_iter().map(copy_view).collect()),
     };
     if caller.can_read_content(record) { Ok(view) } else { without_contents(view) }
 }
@@ -78,6 +86,7 @@ fn without_contents(mut view: MessageView<'_>) -> Result<MessageView<'_>, serde_
         content: Cow::Borrowed(RawValue::NULL),
         metadata,
         contents_hidden: true,
+        target_reason: None,
         reply: None,
         ..view
     })
@@ -175,7 +184,14 @@ pub(super) fn message_response(
 /// The answer with a page. Its header says that lists may lag behind writes.
 pub(crate) fn page_response(caller: &Caller, page: &Page) -> Result<Response, Problem> {
     let next_cursor = page.next.map(|cursor| cursor.0.to_string());
-    preview_response(caller, &page.items, |items| MessagePage { items, next_cursor })
+    preview_response(caller, &page.items, |items| MessagePage { items, next_cursor, searched_to: None })
+}
+
+/// The same for the result of a search.
+pub(super) fn search_response(caller: &Caller, found: &FoundMessages) -> Result<Response, Problem> {
+    let next_cursor = found.page.next.map(|cursor| cursor.0.to_string());
+    let searched_to = found.searched_to;
+    preview_response(caller, &found.page.items, |items| MessagePage { items, next_cursor, searched_to })
 }
 
 /// The answer with some messages from lists, in the shape that `view` gives it.

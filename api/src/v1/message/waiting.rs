@@ -105,6 +105,11 @@ fn unpushed(record: &Record, planned: Option<Timestamp>, state: &State) -> Optio
     let name = &record.message.target;
     Some(match (state.services.get(name)?.delivery.mode, planned) {
         (DeliveryMode::Push, _) => return None,
+        (DeliveryMode::Topic, None) if awaits_subscriber(record, state) => WaitingFor::new(
+            "fan_out",
+            format!("it is older than the topic {name}, and waits for its first subscriber"),
+        )
+        .action(command::topics_get(name)),
         (DeliveryMode::Topic, _) if planned.is_none() || record.status == Status::Retrying => {
             WaitingFor::new("fan_out", "it is due, and the hub will store a copy for each subscriber")
                 .action(command::topics_get(name))
@@ -117,6 +122,13 @@ fn unpushed(record: &Record, planned: Option<Timestamp>, state: &State) -> Optio
         )
         .action(command::services_backlog(name)),
     })
+}
+
+fn awaits_subscriber(record: &Record, state: &State) -> bool {
+    let name = &record.message.target;
+    let is_older = state.topic(name).is_some_and(|topic| record.message.created_at < topic.created_at);
+
+    is_older && !state.subscriptions.contains_key(name)
 }
 
 fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor {
@@ -143,6 +155,17 @@ fn held(record: &Record, held_by: Option<&HeldBy>, state: &State) -> WaitingFor 
                  the transaction ends"
             );
             WaitingFor::new("transaction", explanation).action(command::transactions_show(transaction))
+        }
+        Some(HeldBy::Hold(HoldKind::Backfill)) => {
+            let name = &record.message.target;
+            let wait = WaitingFor::new(
+                "backfill",
+                format!("{name} first gets the earlier publications that its subscription has asked for"),
+            );
+            match record.message.publication() {
+                Some((topic, _)) => wait.action(command::topics_get(topic)),
+                None => wait,
+            }
         }
         Some(HeldBy::Hold(HoldKind::Sender { .. })) | None => {
             WaitingFor::new("sender", undecided(&record.message.sender, state))

@@ -10,7 +10,7 @@ use hub_core::control::{DataLoss, State};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{self, BlockedKeyCount};
 use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
-use hub_core::registry::{CheckKind, Health, Instance, Pause, PauseCause, Service};
+use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
 use hub_core::schedule::Run;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{self, TransactionId};
@@ -21,8 +21,9 @@ use utoipa::ToSchema;
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
+use crate::v1::stats::Polls;
 
-/// If a message has waited for this long without another cause, its service does not keep up.
+/// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// How bad a finding is. Later is worse.
@@ -136,6 +137,8 @@ pub(super) struct Inputs<'a> {
     pub(super) backlogs: &'a BTreeMap<ServiceName, Backlog>,
     /// How long the first deliverable message of each service has been waiting.
     pub(super) waits: &'a BTreeMap<ServiceName, Duration>,
+    /// The last polls of consumers; see [`needs_polls`].
+    pub(super) polls: &'a Polls,
     /// The nodes and groups.
     pub(super) cluster: &'a ClusterStatus,
     /// Whether the cluster cannot lose another node, although `cluster` still shows all of them as live.
@@ -164,6 +167,13 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
         found.extend(dead_letters_finding(name, &backlog));
     }
     found
+}
+
+/// Whether a finding depends on the polls of consumers, for which all nodes have to be asked.
+pub(super) fn needs_polls(state: &State, waits: &BTreeMap<ServiceName, Duration>) -> bool {
+    let slow = waits.iter().filter(|(_, wait)| **wait >= SLOW_THRESHOLD);
+    slow.filter_map(|(name, _)| state.services.get(name))
+        .any(|service| service.delivery.mode == DeliveryMode::Pull)
 }
 
 /// Puts the worst first.
@@ -390,11 +400,8 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
     if let Some((record, finding)) = found {
         return Some(finding.service(name, backlog.depth, record.opened_at()));
     }
-    if let Some(slow) = inputs.waits.get(name).filter(|wait| **wait >= SLOW_THRESHOLD) {
-        let explanation = format!("{name} does not keep up with its messages");
-        let backlogs = command::services_backlog(name);
-        let finding = Finding::new("backlog", Severity::Warning, explanation, &backlogs);
-        return Some(finding.service(name, backlog.depth, Some(inputs.now.minus(*slow))));
+    if let Some(wait) = inputs.waits.get(name).filter(|wait| **wait >= SLOW_THRESHOLD) {
+        return Some(backlog_finding(inputs, service?, backlog, *wait));
     }
     let service =
         service.filter(|service| ServiceStatus::of(service, inputs.state) == ServiceStatus::Critical)?;
@@ -403,6 +410,30 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
     let since = service.instances.values().map(|instance| instance.health_since).max();
     let finding = Finding::new("health_check", Severity::Warning, explanation, &health);
     Some(finding.service(name, backlog.depth, since))
+}
+
+/// The first due message has waited for long, although nothing holds deliveries back.
+fn backlog_finding(inputs: &Inputs<'_>, service: &Service, backlog: &Backlog, wait: Duration) -> Finding {
+    let name = &service.name;
+    let unpolled_since = inputs.polls.unpolled_since(service, backlog, wait);
+
+    let explanation = match service.delivery.mode {
+        DeliveryMode::Pull if unpolled_since.is_some() => {
+            format!("{name} has no consumer: nobody has polled for its messages")
+        }
+        // A node has not said who polls it.
+        DeliveryMode::Pull if backlog.in_flight == 0 && !inputs.polls.is_polled(name) => {
+            format!("the messages of {name} wait for a consumer")
+        }
+        DeliveryMode::Pull | DeliveryMode::Push => format!("{name} does not keep up with its messages"),
+        DeliveryMode::Topic => {
+            format!("publications of {name} wait for the hub to copy them to its subscribers")
+        }
+    };
+
+    let since = unpolled_since.unwrap_or_else(|| inputs.now.minus(wait));
+    let finding = Finding::new("backlog", Severity::Warning, explanation, &command::services_backlog(name));
+    finding.service(name, backlog.depth, Some(since))
 }
 
 /// Messages that failed and will be tried again. `last` is one of them.
@@ -544,6 +575,7 @@ mod tests {
             state,
             backlogs: &BTreeMap::from([("stock".parse().unwrap(), backlog)]),
             waits: &BTreeMap::new(),
+            polls: &Polls::default(),
             cluster,
             is_fragile,
             readiness: &Readiness::default(),
@@ -567,6 +599,33 @@ mod tests {
             assert_eq!((&*finding.kind, finding.severity), ("service_resume", severity));
             assert_eq!(finding.is_gone(), depth > 0);
         }
+    }
+
+    #[test]
+    fn a_pull_service_without_a_consumer_is_not_called_slow() {
+        let name: ServiceName = "stock".parse().unwrap();
+        let state = with_stock(CheckKind::None, Vec::new());
+        let mut stock = Service::clone(&state.services[&name]);
+        stock.delivery.mode = DeliveryMode::Pull;
+        let inputs = Inputs {
+            state: &state,
+            backlogs: &BTreeMap::new(),
+            waits: &BTreeMap::new(),
+            polls: &Polls::default(),
+            cluster: &cluster(&[1]),
+            is_fragile: false,
+            readiness: &Readiness::default(),
+            now: at(600),
+        };
+        let finding = |in_flight| {
+            let backlog = Backlog { depth: 3, in_flight, ..Backlog::default() };
+            let found = backlog_finding(&inputs, &stock, &backlog, SLOW_THRESHOLD);
+            (found.explanation, found.since)
+        };
+
+        let unpolled = "stock has no consumer: nobody has polled for its messages";
+        assert_eq!(finding(0), (unpolled.to_owned(), Some(at(0))));
+        assert_eq!(finding(1), ("stock does not keep up with its messages".to_owned(), Some(at(540))));
     }
 
     #[test]

@@ -22,11 +22,13 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(super) use self::findings::Severity;
 use self::findings::{
-    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, retries_finding,
-    sort,
+    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, needs_polls,
+    retries_finding, sort,
 };
 use super::control::read;
+use super::stats::Polls;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -109,10 +111,13 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
     let (backlogs, waits) = stored.unwrap_or_default();
     let cluster = hub.cluster.status();
+    let polls = if needs_polls(&control.state, &waits) { Polls::read(&hub).await } else { Polls::default() };
+
     let mut findings = find(&Inputs {
         state: &control.state,
         backlogs: &backlogs,
         waits: &waits,
+        polls: &polls,
         cluster: &cluster,
         is_fragile: is_fragile(&hub, &cluster).await,
         readiness: &readiness,

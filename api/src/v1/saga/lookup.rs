@@ -12,7 +12,7 @@ use hub_core::access::Scope;
 use hub_core::control::Reply;
 use hub_core::id::SagaId;
 use hub_core::port::Consistency;
-use hub_core::saga::{Refused, Saga};
+use hub_core::saga::{Refused, Saga, Sagas};
 
 use super::view::SagaView;
 use crate::extract::{Caller, bad_path};
@@ -40,14 +40,7 @@ impl FoundSaga {
         let id = saga_id(id)?;
         let deadline = hub.deadline();
         let state = hub.read_control(consistency == Consistency::Linearizable, deadline).await?;
-        let saga = match state.sagas.get(id) {
-            Some(saga) => Some(Arc::clone(saga)),
-            None => hub
-                .store_call(deadline, hub.transactions.archived_saga(id, deadline))
-                .await
-                .map_err(read_problem)?
-                .map(Arc::new),
-        };
+        let saga = find_saga(hub, &state.sagas, id, deadline).await?;
 
         let Some(saga) = saga.filter(|saga| is_visible(caller, saga)) else {
             let is_open =
@@ -115,6 +108,21 @@ impl FoundSaga {
     }
 }
 
+/// The saga with this id, from `table` or else from the archive.
+pub(crate) async fn find_saga(
+    hub: &Hub,
+    table: &Sagas,
+    id: SagaId,
+    deadline: Instant,
+) -> Result<Option<Arc<Saga>>, Problem> {
+    if let Some(saga) = table.get(id) {
+        return Ok(Some(Arc::clone(saga)));
+    }
+
+    let archived = hub.store_call(deadline, hub.transactions.archived_saga(id, deadline)).await;
+    Ok(archived.map_err(read_problem)?.map(Arc::new))
+}
+
 pub(crate) fn saga_id(text: &str) -> Result<SagaId, Problem> {
     text.parse().map_err(|_| bad_path("a saga's id is a UUID"))
 }
@@ -123,6 +131,6 @@ pub(super) fn owns(caller: &Caller, saga: &Saga) -> bool {
     *saga.definition.owner == *caller.0.subject
 }
 
-pub(super) fn is_visible(caller: &Caller, saga: &Saga) -> bool {
+pub(crate) fn is_visible(caller: &Caller, saga: &Saga) -> bool {
     owns(caller, saga) || caller.0.has_scope(Scope::ClusterAdmin)
 }

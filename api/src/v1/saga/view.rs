@@ -130,9 +130,9 @@ struct SagaResolutionView<'a> {
     note: &'a str,
 }
 
-/// An open saga in a list.
+/// A saga in a list.
 #[derive(Debug, Serialize, ToSchema)]
-pub(super) struct SagaItem<'a> {
+pub(crate) struct SagaItem<'a> {
     /// Its id.
     #[schema(value_type = String, format = "uuid")]
     id: SagaId,
@@ -143,22 +143,29 @@ pub(super) struct SagaItem<'a> {
     /// The key that it was started with.
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<&'a str>,
-    /// The step at which it is.
+    /// The step at which it is, or at which it ended.
     step: &'a str,
     /// The participant of that step.
     target_service: &'a str,
+    /// Why it compensates, or has compensated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<&'static str>,
     /// Why it is stuck.
     #[serde(skip_serializing_if = "Option::is_none")]
     stuck_reason: Option<&'static str>,
     /// When it started.
     #[schema(value_type = String, format = DateTime)]
     created_at: Timestamp,
-    /// When it last moved, or became stuck.
+    /// When it last moved, became stuck, or ended.
     #[schema(value_type = String, format = DateTime)]
     updated_at: Timestamp,
+    /// When it ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    ended_at: Option<Timestamp>,
 }
 
-/// A page of open sagas, oldest first.
+/// A page of sagas.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SagaPage<'a> {
     /// The sagas.
@@ -166,6 +173,11 @@ pub(super) struct SagaPage<'a> {
     /// Where the next page starts; null at the end.
     #[schema(required = true)]
     pub(super) next_cursor: Option<String>,
+    /// Present if the search ran out of time before the page was full: it has covered the sagas that started since this time. It
+    /// goes on at `next_cursor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub(super) searched_to: Option<Timestamp>,
 }
 
 impl<'a> From<&'a Saga> for SagaItem<'a> {
@@ -179,9 +191,11 @@ impl<'a> From<&'a Saga> for SagaItem<'a> {
             idempotency_key: saga.definition.key.as_ref().map(|(key, _)| &**key),
             step,
             target_service,
+            cause: saga.cause.map(Cause::as_str),
             stuck_reason: saga.stuck_reason().map(StuckReason::as_str),
             created_at: saga.created_at,
             updated_at: saga.updated_at,
+            ended_at: saga.ended_at(),
         }
     }
 }

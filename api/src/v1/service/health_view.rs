@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hub_core::breaker;
 use hub_core::control;
 use hub_core::id::InstanceId;
 use hub_core::outlier::Cooldown;
@@ -76,6 +77,25 @@ impl ServiceStatus {
 fn fails_unchecked(service: &Service, state: &control::State) -> bool {
     service.health_check.kind == CheckKind::None
         && state.breakers.get(&service.name).is_some_and(|record| record.is_tripped())
+}
+
+/// When the health that [`HealthView::of`] shows has last changed.
+pub(super) fn health_since(instance: &Instance, service: &Service, state: &control::State) -> Timestamp {
+    let record = state.breakers.get(&service.name).filter(|_| service.health_check.kind == CheckKind::None);
+    let changed_at = record.and_then(|record| last_tripped_or_closed(record));
+
+    changed_at.unwrap_or_default().max(instance.health_since)
+}
+
+fn last_tripped_or_closed(record: &breaker::Record) -> Option<Timestamp> {
+    if record.is_tripped() {
+        return record.opened_at();
+    }
+
+    // A breaker that only observes has never made an instance critical.
+    let changes = record.transitions.iter().rev().filter(|_| record.mode != breaker::Mode::Observe);
+    let mut closings = changes.filter(|change| change.to == breaker::State::Closed);
+    closings.find(|change| change.from != change.to).map(|change| change.at)
 }
 
 /// Health of an instance.
@@ -239,7 +259,7 @@ impl ServiceHealth {
                 url: instance.url.to_string(),
                 health: HealthView::of(instance, service, state),
                 maintenance: instance.maintenance,
-                health_since: instance.health_since,
+                health_since: health_since(instance, service, state),
                 checked_by: report.and_then(|report| report.checked_by).map(|node| node.0),
                 last_check: report.and_then(|report| report.last.as_ref()).map(InstanceCheck::from),
                 last_check_missing: checks.missing(&instance.id),
@@ -306,4 +326,25 @@ pub struct HealthSummaryPage {
     /// Where the next page starts; null at the end.
     #[schema(required = true)]
     pub next_cursor: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::v1::tests::{at, with_stock};
+
+    #[test]
+    fn an_instance_without_a_check_is_critical_since_its_breaker_opened() {
+        for (kind, expected) in [(CheckKind::None, at(450)), (CheckKind::Http, at(0))] {
+            let mut state = with_stock(kind, Vec::new());
+            let service = Arc::clone(state.services.values().next().unwrap());
+            let phase =
+                breaker::Phase::Open { opened_at: at(450), retry_at: at(510), retry_after_until: None };
+            let record = breaker::Record { phase, ..breaker::Record::default() };
+            state.breakers.insert(service.name.clone(), Arc::new(record));
+
+            let instance = service.instances.values().next().unwrap();
+            assert_eq!(health_since(instance, &service, &state), expected);
+        }
+    }
 }

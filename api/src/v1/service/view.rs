@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::headers;
-use super::health_view::{HealthView, ServicePause, ServiceStatus};
+use super::health_view::{HealthView, ServicePause, ServiceStatus, health_since};
 use crate::v1::circuit_breaker::BreakerSettings;
 use crate::v1::message::AttemptView;
 
@@ -205,6 +205,7 @@ impl ServiceView {
                 .values()
                 .map(|instance| InstanceView {
                     health: HealthView::of(instance, service, state),
+                    health_since: health_since(instance, service, state),
                     ..instance.into()
                 })
                 .collect(),

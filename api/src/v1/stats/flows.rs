@@ -45,8 +45,10 @@ pub(super) fn ranked(snapshot: &Snapshot, service: Option<&ServiceName>) -> Vec<
     let idle = FlowCounts::default();
     let to_view = |flow: Flow| {
         let counts = counted.get(&flow).unwrap_or(&idle);
+        let severity = snapshot.severity(&flow.target, counts);
         FlowStats {
-            failing: snapshot.is_failing(&flow.target, counts),
+            failing: severity.is_some(),
+            severity,
             denied: denied.get(&flow).copied(),
             traffic: snapshot.traffic(&counts.total),
             sender: flow.sender,
@@ -58,7 +60,7 @@ pub(super) fn ranked(snapshot: &Snapshot, service: Option<&ServiceName>) -> Vec<
         flows.iter().filter(|flow| flow.failing).map(|flow| flow.sender.clone()).filter(is_topic).collect();
     flows.sort_by_cached_key(|flow| {
         Reverse((
-            flow.failing,
+            flow.severity,
             affected_topics.contains(&flow.target),
             flow.denied.is_some(),
             flow.traffic.accepted,

@@ -1,6 +1,7 @@
 //! Traffic statistics: who sends to whom, how much, and how much of it fails.
 
 mod flows;
+mod polls;
 mod snapshot;
 mod view;
 
@@ -14,6 +15,7 @@ use hub_core::stats::{Counts, Range};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(super) use self::polls::Polls;
 use self::snapshot::Snapshot;
 use self::view::{ServiceStats, ServiceStatsPage, StatsView};
 use super::circuit_breaker::EffectiveState;

@@ -10,16 +10,19 @@ use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::registry::CheckKind;
 use hub_core::stats::{Counts, FlowCounts, NodeReport, Query, Range, Report, Step};
 
+use super::polls::Polls;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
 use crate::hub::Hub;
 use crate::v1::circuit_breaker::EffectiveState;
-use crate::v1::overview::{BacklogsAndWaits, read_backlogs};
+use crate::v1::overview::{BacklogsAndWaits, Severity, read_backlogs};
 use crate::v1::service::ServiceStatus;
 
 /// How long to wait for a node's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The share of recent attempts that must fail for a flow to be failing.
 const FAILING_RATIO: f64 = 0.05;
+/// The share from which that is critical.
+const CRITICAL_RATIO: f64 = 0.5;
 
 pub(super) struct Snapshot {
     pub(super) state: State,
@@ -29,6 +32,7 @@ pub(super) struct Snapshot {
     by_target: HashMap<ServiceName, FlowCounts>,
     /// `None` while the store does not answer.
     backlogs: Option<BacklogsAndWaits>,
+    polls: Polls,
 }
 
 impl Snapshot {
@@ -37,8 +41,9 @@ impl Snapshot {
         let now = hub.clock.now();
         let query = Query::new(range, target, now);
         let members = hub.cluster.status().nodes;
-        let reports = join_all(members.iter().map(|node| fetch_report(hub, node, &query)));
-        let (reports, backlogs) = join(reports, read_backlogs(hub)).await;
+        let (reports, backlogs) = join(fetch_reports(hub, &members, &query), read_backlogs(hub)).await;
+        let polls = Polls::of(&members, &reports, now);
+
         let mut report = Report::empty(range);
         let mut nodes = Vec::new();
         for (node, result) in members.iter().zip(reports) {
@@ -67,7 +72,7 @@ impl Snapshot {
             nodes,
             truncated: report.is_truncated,
         };
-        Self { state: hub.view.current(), report, coverage, query, by_target, backlogs: backlogs.ok() }
+        Self { state: hub.view.current(), report, coverage, query, by_target, backlogs: backlogs.ok(), polls }
     }
 
     /// The figures for counts of the whole period.
@@ -103,8 +108,8 @@ impl Snapshot {
         series
     }
 
-    /// Whether messages to `target` with these counts fail now. An open breaker allows no attempts that could.
-    pub(super) fn is_failing(&self, target: &ServiceName, counts: &FlowCounts) -> bool {
+    /// How badly messages to `target` with these counts fail now, if they do. An open breaker allows no attempts that could.
+    pub(super) fn severity(&self, target: &ServiceName, counts: &FlowCounts) -> Option<Severity> {
         let is_down = match self.state.services.get(target) {
             Some(service) => {
                 ServiceStatus::of(service, &self.state) == ServiceStatus::Critical
@@ -116,7 +121,12 @@ impl Snapshot {
                 .and_then(|(backlogs, _)| backlogs.get(target))
                 .is_some_and(|backlog| backlog.depth > 0),
         };
-        is_down || counts.recent.error_ratio() >= Some(FAILING_RATIO)
+
+        let ratio = counts.recent.error_ratio();
+        if is_down || ratio >= Some(CRITICAL_RATIO) {
+            return Some(Severity::Critical);
+        }
+        (ratio >= Some(FAILING_RATIO)).then_some(Severity::Warning)
     }
 
     pub(super) fn service(&self, name: &ServiceName) -> ServiceStats {
@@ -129,6 +139,9 @@ impl Snapshot {
             .breakers
             .get(name)
             .map_or(EffectiveState::Closed, |breaker| EffectiveState::of(breaker, self.coverage.end));
+        let wait = self.backlogs.as_ref().and_then(|(_, waits)| waits.get(name)).copied();
+        let severity = self.severity(name, &counts);
+
         ServiceStats {
             name: name.clone(),
             mode: service.map(|service| service.delivery.mode.as_str()),
@@ -136,14 +149,13 @@ impl Snapshot {
             checked: service.is_some_and(|service| service.health_check.kind != CheckKind::None),
             paused: service.is_some_and(|service| service.paused),
             breaker: service.is_some_and(|service| service.is_pushed()).then_some(breaker),
-            failing: self.is_failing(name, &counts),
+            deleted_topic: self.state.deleted_topics.contains_key(name),
+            failing: severity.is_some(),
+            severity,
+            unpolled_since: service.and_then(|service| self.polls.unpolled_since(service, &backlog?, wait?)),
             traffic: self.traffic(&counts.total),
             backlog: backlog.map(|backlog| backlog.depth),
-            oldest_due_seconds: self
-                .backlogs
-                .as_ref()
-                .and_then(|(_, waits)| waits.get(name))
-                .map(Duration::as_secs),
+            oldest_due_seconds: wait.map(|wait| wait.as_secs()),
             dead_letters: backlog.map(|backlog| backlog.dead_letters),
             sparkline: if counts.total.accepted > 0 { self.sparkline(&counts) } else { Vec::new() },
         }
@@ -157,6 +169,15 @@ impl Snapshot {
             });
         points.filter(|(_, seconds)| *seconds >= 1.0).map(|(accepted, seconds)| accepted / seconds).collect()
     }
+}
+
+/// The report of each node, in their order.
+pub(super) async fn fetch_reports(
+    hub: &Hub,
+    nodes: &[NodeStatus],
+    query: &Query,
+) -> Vec<Result<NodeReport, PeerQueryError>> {
+    join_all(nodes.iter().map(|node| fetch_report(hub, node, query))).await
 }
 
 async fn fetch_report(hub: &Hub, node: &NodeStatus, query: &Query) -> Result<NodeReport, PeerQueryError> {

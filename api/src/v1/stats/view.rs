@@ -10,6 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::v1::circuit_breaker::EffectiveState;
+use crate::v1::overview::Severity;
 use crate::v1::service::ServiceStatus;
 
 /// The traffic of a period.
@@ -78,7 +79,7 @@ pub(super) struct TrafficStats {
     /// The share of the attempts that failed, 0 to 1; null without attempts.
     #[schema(required = true)]
     pub error_ratio: Option<f64>,
-    /// The 95th percentile of the attempts' durations, estimated from a histogram; null without attempts.
+    /// The 95th percentile of the attempts' durations, estimated from a histogram, and at most the longest; null without attempts.
     #[schema(required = true)]
     pub p95_ms: Option<f64>,
 }
@@ -123,6 +124,9 @@ pub(super) struct FlowStats {
     /// True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
     /// a backlog but no registration.
     pub failing: bool,
+    /// Set if it is `failing`: `warning` if the only reason is that some attempts failed, fewer than half; otherwise `critical`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
     /// Set if an access rule has not allowed some of it: `enforce` if it has refused any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub denied: Option<AccessMode>,
@@ -150,8 +154,20 @@ pub(super) struct ServiceStats {
     /// The state of its circuit breaker; absent unless the hub pushes to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub breaker: Option<EffectiveState>,
+    /// True if the name is that of a topic that was deleted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub deleted_topic: bool,
     /// As for a flow, but with the messages of all senders.
     pub failing: bool,
+    /// As for a flow, but with the messages of all senders.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
+    /// Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds: since when nobody
+    /// has polled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub unpolled_since: Option<Timestamp>,
     /// The whole period.
     pub traffic: TrafficStats,
     /// Its open messages now; null while the store does not answer.

@@ -1,5 +1,6 @@
 //! Topics and their subscriptions: views of the registry, in which a topic is a service with the mode `topic`.
 
+mod backfill;
 mod manage;
 mod read;
 mod subscription;

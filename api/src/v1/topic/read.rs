@@ -12,7 +12,7 @@ use hub_core::registry::Service;
 use hub_core::topic::Subscription;
 use hub_types::topic::{SubscriptionView, TopicPage, TopicView};
 
-use super::topic_name;
+use super::{backfill, topic_name};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::parameters::ConsistencyParam;
@@ -78,11 +78,17 @@ pub(super) async fn get(
 
 pub(super) fn topic_view(topic: &Service, state: &control::State) -> TopicView {
     let subscriptions = state.subscriptions.get(&topic.name).into_iter().flatten();
+    let view = |(service, filters): (&ServiceName, &Arc<Subscription>)| SubscriptionView {
+        denied: state.access.withholds_copies(service, &topic.name),
+        backfill: backfill::view(state, &topic.name, service),
+        ..subscription_view(service, filters)
+    };
+
     TopicView {
         name: topic.name.to_string(),
         label: topic.label.as_deref().map(str::to_owned),
         paused: topic.paused,
-        subscriptions: subscriptions.map(|(service, filters)| subscription_view(service, filters)).collect(),
+        subscriptions: subscriptions.map(view).collect(),
         created_at: topic.created_at,
     }
 }
@@ -98,5 +104,9 @@ pub(super) fn subscription_view(service: &ServiceName, subscription: &Subscripti
             .iter()
             .map(|(name, values)| (name.to_string(), strings(values)))
             .collect(),
+        denied: false,
+        backfill: None,
+        preview: None,
+        history_since: None,
     }
 }

@@ -7,14 +7,17 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Reply, TopicCommand};
+use hub_core::control::{Command, Formats, Reply, TopicCommand};
 use hub_core::id::ServiceName;
+use hub_core::port::SubscriptionId;
 use hub_core::registry::check_subscription;
+use hub_core::time::Timestamp;
 use hub_core::topic::Subscription;
-use hub_types::topic::{SubscriptionInput, SubscriptionView};
+use hub_types::topic::{SubscribeInput, SubscriptionView};
 
+use super::backfill::{self, BackfillInput};
 use super::read::subscription_view;
 use super::{MAX_BODY_BYTES, propose, topic_name};
 use crate::extract::{Params, read_optional_body, reject_preconditions, service_name};
@@ -23,7 +26,7 @@ use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::access::require_access;
-use crate::v1::control::{ChangeRequest, change_response};
+use crate::v1::control::{ChangeRequest, ChangeResult, change_response};
 use crate::v1::label;
 
 /// Most items in a list of a filter.
@@ -34,6 +37,10 @@ const MAX_ITEMS: usize = 100;
 /// The service gets a copy of each later publication that passes the filters. Subscribing again replaces the filters. The
 /// subscription stays when the service registers again, and ends when it is removed. A strict service needs the scope
 /// `topics:manage`, too.
+///
+/// With `since`, a job also copies the stored publications that the service has not had. For a new subscription, each ordering
+/// key arrives in order, the past before the present. A repeat starts no second job, unless it has an earlier `since` or other
+/// filters.
 #[utoipa::path(
     put,
     path = "/api/v1/topics/{name}/subscriptions/{service}",
@@ -45,10 +52,10 @@ const MAX_ITEMS: usize = 100;
         ReasonHeader,
         IdempotencyKeyHeader,
     ),
-    request_body = Option<SubscriptionInput>,
+    request_body = Option<SubscribeInput>,
     responses(
         (status = 201, description = "Subscribed.", body = SubscriptionView),
-        (status = 200, description = "It was subscribed already, and has these filters now.", body = SubscriptionView),
+        (status = 200, description = "It was subscribed already, and has these filters now; or a dry run.", body = SubscriptionView),
     ),
 )]
 pub(super) async fn subscribe(
@@ -63,20 +70,65 @@ pub(super) async fn subscribe(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let subscription = Arc::new(parse(&body.bytes)?);
+    let (subscription, backfill) = parse(&body.bytes, &change, hub.clock.now())?;
+    let subscription = Arc::new(subscription);
+
     require_access(&hub, |rules| rules.subscriber_denial(&service, &topic)).await?;
     label::authorize(&hub, &change.caller, subscription.label.as_deref(), Scope::ClusterAdmin).await?;
     authorize_strict(&hub, &change, &topic, &service, &subscription).await?;
 
     let mut view = subscription_view(&service, &subscription);
     let kept_label =
-        || hub.view.current().subscriptions.get(&topic)?.get(&service)?.label.as_deref().map(str::to_owned);
+        || hub.view.current().subscription(&topic, &service)?.label.as_deref().map(str::to_owned);
     view.label = view.label.or_else(kept_label);
+
+    if let Some(backfill) = backfill {
+        let id = SubscriptionId { topic, subscriber: service };
+        return subscribe_since(&hub, &change, id, subscription, backfill, view).await;
+    }
+
     let resource = format!("{topic}/{service}");
     let command = Command::Topic(TopicCommand::Subscribe { topic, service, subscription });
     let changed = propose(&hub, &change, "topic.subscribe", resource, command).await?;
+    Ok(subscribed(&hub, &changed, view))
+}
+
+async fn subscribe_since(
+    hub: &Hub,
+    change: &ChangeRequest,
+    id: SubscriptionId,
+    subscription: Arc<Subscription>,
+    BackfillInput { request, is_dry_run }: BackfillInput,
+    mut view: SubscriptionView,
+) -> Result<Response, Problem> {
+    change.caller.require_any(&[Scope::TopicsManage, Scope::ClusterAdmin])?;
+    hub.require_formats(Formats::V0_4, "/since", hub.deadline()).await?;
+
+    let state = hub.read_control(true, hub.deadline()).await?;
+    view.history_since = backfill::missing_history(hub, &state, &id.topic, request.since);
+    if is_dry_run {
+        view.preview = Some(backfill::preview(hub, &state, &id, &subscription, &request).await?);
+        return Ok(Json(view).into_response());
+    }
+
+    let SubscriptionId { topic, subscriber } = &id;
+    let command = Command::Topic(TopicCommand::SubscribeSince {
+        topic: topic.clone(),
+        service: subscriber.clone(),
+        subscription,
+        request: Box::new(request),
+    });
+    let changed = propose(hub, change, "topic.backfill", format!("{topic}/{subscriber}"), command).await?;
+
+    // The change is made, so a read that fails must not look like a refusal.
+    let state = hub.read_control(true, hub.deadline()).await.unwrap_or_else(|_| hub.view.current());
+    view.backfill = backfill::view(&state, topic, subscriber);
+    Ok(subscribed(hub, &changed, view))
+}
+
+fn subscribed(hub: &Hub, changed: &ChangeResult, view: SubscriptionView) -> Response {
     let status = if changed.reply == Reply::Changed(1) { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(change_response(&hub, changed.index, (status, Json(view))))
+    change_response(hub, changed.index, (status, Json(view)))
 }
 
 /// End a subscription
@@ -130,23 +182,27 @@ async fn authorize_strict(
 
     let state = hub.read_control(true, hub.deadline()).await?;
     let is_strict = state.services.get(service).is_some_and(|service| service.is_strict());
-    let old = state.subscriptions.get(topic).and_then(|subscribers| subscribers.get(service));
-    let is_repeat =
-        old.is_some_and(|old| old.message_types == new.message_types && old.metadata == new.metadata);
+    let is_repeat = state.subscription(topic, service).is_some_and(|old| old.has_same_filters(new));
     if is_strict && !is_repeat { Err(refusal) } else { Ok(()) }
 }
 
-fn parse(body: &[u8]) -> Result<Subscription, Problem> {
+fn parse(
+    body: &[u8],
+    change: &ChangeRequest,
+    now: Timestamp,
+) -> Result<(Subscription, Option<BackfillInput>), Problem> {
     let shared = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(Arc::from).collect();
-    let subscription = json::read_valid(body, |reader| {
+    let (subscription, backfill) = json::read_valid(body, |reader| {
         let message_types = shared(reader.texts("message_types", MAX_ITEMS).unwrap_or_default());
         let lists = reader.text_lists("metadata", MAX_ITEMS).into_iter().flatten();
-        Subscription {
+        let subscription = Subscription {
             message_types,
             label: reader.text("label").map(Arc::from),
             metadata: lists.map(|(name, values)| (name.into(), shared(values))).collect(),
-        }
+        };
+        (subscription, BackfillInput::parse(reader, change, now))
     })?;
+
     let errors = check_subscription(&subscription);
-    if errors.is_empty() { Ok(subscription) } else { Err(Problem::fields(errors)) }
+    if errors.is_empty() { Ok((subscription, backfill)) } else { Err(Problem::fields(errors)) }
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod backfill;
 mod data_loss;
 mod erasure;
 mod history;

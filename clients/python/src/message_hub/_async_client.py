@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from datetime import datetime
 from typing import Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
@@ -133,9 +134,13 @@ class AsyncHub:
         *,
         message_types: Sequence[str] = (),
         metadata: Mapping[str, Sequence[str]] | None = None,
+        since: datetime | str | None = None,
     ) -> None:
-        """Subscribes this service to a topic, or replaces its filters."""
-        await self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata))
+        """Subscribes this service to a topic, or replaces its filters.
+
+        With `since`, it also gets the stored publications from that time on that it has not had.
+        """
+        await self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata, since))
 
     async def consume(
         self,

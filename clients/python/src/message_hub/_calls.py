@@ -141,13 +141,18 @@ def _key_or_new(key: object) -> str:
 
 
 def subscribe(
-    service: str, topic: str, message_types: Sequence[str], metadata: Mapping[str, Sequence[str]] | None
+    service: str,
+    topic: str,
+    message_types: Sequence[str],
+    metadata: Mapping[str, Sequence[str]] | None,
+    since: datetime | str | None,
 ) -> Call:
-    return Call(
-        "PUT",
-        path("topics", topic, "subscriptions", service),
-        {"message_types": message_types, "metadata": metadata},
-    )
+    body: dict[str, object] = {"message_types": message_types, "metadata": metadata}
+    # A hub before 0.4 refuses the field, even as null.
+    if since is not None:
+        body["since"] = since
+
+    return Call("PUT", path("topics", topic, "subscriptions", service), body)
 
 
 def start_saga(

@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import datetime
 from typing import Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
@@ -136,9 +137,13 @@ class Hub:
         *,
         message_types: Sequence[str] = (),
         metadata: Mapping[str, Sequence[str]] | None = None,
+        since: datetime | str | None = None,
     ) -> None:
-        """Subscribes this service to a topic, or replaces its filters."""
-        self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata))
+        """Subscribes this service to a topic, or replaces its filters.
+
+        With `since`, it also gets the stored publications from that time on that it has not had.
+        """
+        self._transport.run(_calls.subscribe(self.service, topic, message_types, metadata, since))
 
     def consume(
         self,

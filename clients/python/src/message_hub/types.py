@@ -58,6 +58,33 @@ class AuditView(TypedDict):
     target: str
 
 
+class BackfillPreview(TypedDict):
+    """
+    What a backfill would do now.
+    """
+
+    in_order: bool
+    is_repeat: bool
+    matched: int
+    more: bool
+    skipped: int
+
+
+class BackfillView(TypedDict):
+    """
+    The job that gives a subscriber earlier publications.
+    """
+
+    done: int
+    failed: int
+    holds_new_copies: bool
+    job: int
+    matched: int | None
+    since: str
+    skipped: int
+    status: str
+
+
 BacklogBound: TypeAlias = Literal['count', 'bytes', 'age']
 
 
@@ -421,7 +448,9 @@ class InstanceView(TypedDict):
     weight: int
 
 
-JobAction: TypeAlias = Literal['replay', 'discard', 'cancel', 'resend', 'erase']
+JobAction: TypeAlias = Literal[
+    'replay', 'discard', 'cancel', 'resend', 'erase', 'backfill'
+]
 
 
 class JobExclusion(TypedDict):
@@ -840,6 +869,11 @@ SagaStatus: TypeAlias = Literal[
 ]
 
 
+SagaStatusFilter: TypeAlias = Literal[
+    'running', 'compensating', 'stuck', 'completed', 'compensated', 'ended'
+]
+
+
 class SagaStepInput(TypedDict):
     """
     A step of a saga.
@@ -1030,9 +1064,12 @@ class SubscriptionInput(TypedDict):
     Which publications a subscriber gets. A publication must pass both filters.
     """
 
+    dry_run: NotRequired[bool | None]
     label: NotRequired[str | None]
     message_types: NotRequired[list[str]]
     metadata: NotRequired[dict[str, list[str]]]
+    rate_per_second: NotRequired[int | None]
+    since: NotRequired[str | None]
 
 
 class SubscriptionView(TypedDict):
@@ -1040,10 +1077,17 @@ class SubscriptionView(TypedDict):
     The subscription of a service to a topic.
     """
 
+    backfill: NotRequired[BackfillView | None]
+    denied: NotRequired[bool]
+    history_since: NotRequired[str | None]
     label: NotRequired[str | None]
     message_types: list[str]
     metadata: dict[str, list[str]]
+    preview: NotRequired[BackfillPreview | None]
     service: str
+
+
+TimelineKind: TypeAlias = Literal['transaction', 'saga', 'message', 'copy']
 
 
 class TopicInput(TypedDict):
@@ -1193,6 +1237,7 @@ WaitReason: TypeAlias = Literal[
     'consumer',
     'ordering_key',
     'fan_out',
+    'backfill',
     'operator',
 ]
 
@@ -1471,23 +1516,27 @@ class DeadLetterFilter(TypedDict):
     """
 
     error: str
+    message_type: str
     reason: DeadReason | str
     service: str
+    target_reason: NotRequired[str | None]
 
 
 class DeadLetterGroup(TypedDict):
     """
-    Dead letters for one service that have the same cause.
+    Dead letters for one service that have the same type and cause.
     """
 
     count: int
     error_message: str | None
     example: str
     filter: DeadLetterFilter
+    message_type: str
     newest: str
     oldest: str
     reason: DeadReason | str
     service: str
+    target_reason: str | None
 
 
 class DeadLetterGroups(TypedDict):
@@ -1598,6 +1647,7 @@ class FlowStats(TypedDict):
     denied: NotRequired[AccessMode | str | None]
     failing: bool
     sender: str
+    severity: NotRequired[Severity | str | None]
     target: str
     traffic: TrafficStats
 
@@ -1682,6 +1732,7 @@ class JobFilter(TypedDict):
     created_before: NotRequired[str | None]
     died_after: NotRequired[str | None]
     died_before: NotRequired[str | None]
+    error: NotRequired[str | None]
     error_contains: NotRequired[str | None]
     http_status: NotRequired[int | None]
     ids: NotRequired[list[str] | None]
@@ -1690,6 +1741,7 @@ class JobFilter(TypedDict):
     sender: NotRequired[str | None]
     service: NotRequired[str | None]
     status: NotRequired[MessageStatus | str | None]
+    target_reason: NotRequired[str | None]
 
 
 class JobInput(TypedDict):
@@ -1724,6 +1776,7 @@ class JobView(TypedDict):
     started_by: str
     status: JobStatus | str
     stopped_by: NotRequired[str | None]
+    subscriber: NotRequired[str | None]
     waiting_for: NotRequired[str | None]
 
 
@@ -1905,14 +1958,16 @@ class SagaInput(TypedDict):
 
 class SagaItem(TypedDict):
     """
-    An open saga in a list.
+    A saga in a list.
     """
 
+    cause: NotRequired[SagaCause | str | None]
     created_at: str
+    ended_at: NotRequired[str | None]
     id: str
     idempotency_key: NotRequired[str | None]
     owner: str
-    status: OpenSagaStatus | str
+    status: SagaStatus | str
     step: str
     stuck_reason: NotRequired[SagaStuckReason | str | None]
     target_service: str
@@ -1948,11 +2003,12 @@ class SagaOrigin(TypedDict):
 
 class SagaPage(TypedDict):
     """
-    A page of open sagas, oldest first.
+    A page of sagas.
     """
 
     items: list[SagaItem]
     next_cursor: str | None
+    searched_to: NotRequired[str | None]
 
 
 class SagaStepView(TypedDict):
@@ -2046,14 +2102,17 @@ class ServiceStats(TypedDict):
     breaker: NotRequired[EffectiveState | str | None]
     checked: bool
     dead_letters: int | None
+    deleted_topic: NotRequired[bool]
     failing: bool
     mode: NotRequired[str | None]
     name: str
     oldest_due_seconds: int | None
     paused: bool
+    severity: NotRequired[Severity | str | None]
     sparkline: list[float]
     status: NotRequired[ServiceStatus | str | None]
     traffic: TrafficStats
+    unpolled_since: NotRequired[str | None]
 
 
 class ServiceStatsPage(TypedDict):
@@ -2339,8 +2398,10 @@ class MessageView(TypedDict):
     schedule: NotRequired[ScheduleOrigin | None]
     sender_service: str
     status: MessageStatus | str
+    target_reason: NotRequired[str | None]
     target_service: str
     topic: NotRequired[str | None]
+    trace_id: NotRequired[str | None]
     waiting_for: NotRequired[WaitingFor | None]
 
 
@@ -2408,6 +2469,29 @@ class ServicePage(TypedDict):
     next_cursor: str | None
 
 
+class TimelineEntry(TypedDict):
+    """
+    A message, a saga or a transaction. The field that `kind` names has it, and a copy is in `message`.
+    """
+
+    at: str
+    kind: TimelineKind | str
+    message: NotRequired[MessageView | None]
+    saga: NotRequired[SagaItem | None]
+    transaction: NotRequired[TransactionItem | None]
+    transaction_id: NotRequired[str | None]
+
+
+class TimelineView(TypedDict):
+    """
+    Everything with one correlation id.
+    """
+
+    items: list[TimelineEntry]
+    more_messages: bool
+    more_transactions: bool
+
+
 class JobPreview(TypedDict):
     """
     What a job would take now.
@@ -2429,6 +2513,7 @@ class MessagePage(TypedDict):
 
     items: list[MessageView]
     next_cursor: str | None
+    searched_to: NotRequired[str | None]
 
 
 class ReceivedBatch(TypedDict):

@@ -14,7 +14,7 @@ use crate::job::{
 };
 use crate::time::Timestamp;
 
-/// `Erase` holds the conditions that only it has, so that jobs of the other kinds keep their shape.
+/// The later variants hold the conditions that only they have, so that other jobs keep their shape.
 #[derive(Serialize, Deserialize)]
 enum ActionV1 {
     Replay,
@@ -22,6 +22,15 @@ enum ActionV1 {
     Cancel,
     Resend,
     Erase { correlation_id: Option<Arc<str>>, with_copies: bool },
+    Backfill { subscriber: Option<ServiceName> },
+    ReplayByCause(CauseV1),
+    DiscardByCause(CauseV1),
+}
+
+#[derive(Serialize, Deserialize)]
+struct CauseV1 {
+    error: Option<Arc<str>>,
+    target_reason: Option<Arc<str>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -114,7 +123,12 @@ struct StopV1 {
 impl From<JobSpec> for JobSpecV1 {
     fn from(spec: JobSpec) -> Self {
         let JobSpec { action, selector, per_second, by, reason, started_at } = spec;
+        let cause =
+            || CauseV1 { error: selector.error.clone(), target_reason: selector.target_reason.clone() };
         let action = match action {
+            Action::Replay if selector.has_exact_cause() => ActionV1::ReplayByCause(cause()),
+            Action::Discard if selector.has_exact_cause() => ActionV1::DiscardByCause(cause()),
+            Action::Backfill => ActionV1::Backfill { subscriber: selector.subscriber.clone() },
             Action::Replay => ActionV1::Replay,
             Action::Discard => ActionV1::Discard,
             Action::Cancel => ActionV1::Cancel,
@@ -141,6 +155,18 @@ impl From<JobSpecV1> for JobSpec {
                 selector = Selector { correlation_id, with_copies, ..selector };
                 Action::Erase
             }
+            ActionV1::Backfill { subscriber } => {
+                selector = Selector { subscriber, ..selector };
+                Action::Backfill
+            }
+            ActionV1::ReplayByCause(CauseV1 { error, target_reason }) => {
+                selector = Selector { error, target_reason, ..selector };
+                Action::Replay
+            }
+            ActionV1::DiscardByCause(CauseV1 { error, target_reason }) => {
+                selector = Selector { error, target_reason, ..selector };
+                Action::Discard
+            }
         };
         Self { action, selector, per_second, by, reason, started_at }
     }
@@ -162,6 +188,9 @@ impl From<Selector> for SelectorV1 {
             // These are part of the action.
             correlation_id: _,
             with_copies: _,
+            subscriber: _,
+            error: _,
+            target_reason: _,
         } = selector;
         let status = status.map(|status| status.as_str().into());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }
@@ -339,7 +368,7 @@ pub(super) fn snapshot_part(job: &Job) -> Envelope {
 pub(super) fn size_hint(command: &JobCommand) -> usize {
     const ITEM_BYTES: usize = 32;
     match command {
-        JobCommand::Begin(spec) => 2_048 + spec.selector.ids.len() * ITEM_BYTES,
+        JobCommand::Begin(spec) => 4_096 + spec.selector.ids.len() * ITEM_BYTES,
         JobCommand::Progress(progress) => {
             let deferred: usize =
                 progress.deferred.keys().map(|target| target.as_str().len() + ITEM_BYTES).sum();

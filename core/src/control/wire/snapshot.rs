@@ -17,13 +17,14 @@ use super::schedule::{self, FiringV1, ScheduleV1};
 use super::shared::MemberV1;
 use super::transaction::{PauseV1, read_transaction, transaction_part};
 use super::{
-    KIND_SNAPSHOT, KIND_SNAPSHOT_ACCESS_RULE, KIND_SNAPSHOT_BREAKER, KIND_SNAPSHOT_DATABASE,
-    KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_DELETED_TOPICS, KIND_SNAPSHOT_DISABLED_SCHEDULES,
-    KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB,
-    KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY,
-    KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD,
-    KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE,
-    KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT, KIND_SNAPSHOT_ACCESS_RULE, KIND_SNAPSHOT_BACKFILL, KIND_SNAPSHOT_BREAKER,
+    KIND_SNAPSHOT_DATABASE, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_DELETED_TOPICS,
+    KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS,
+    KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS,
+    KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY, KIND_SNAPSHOT_REPLACED_TOPICS,
+    KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_SAGAS,
+    KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
 use crate::access::Revocation;
@@ -278,6 +279,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     if !state.publications_only.is_empty() {
         Envelope::required(KIND_SNAPSHOT_PUBLICATIONS_ONLY, 1, &state.publications_only).write(nil, &mut out);
     }
+    for part in topic::backfill_parts(state) {
+        part.write(nil, &mut out);
+    }
     if !state.disabled_schedules.is_empty() {
         Envelope::required(KIND_SNAPSHOT_DISABLED_SCHEDULES, 1, &state.disabled_schedules)
             .write(nil, &mut out);
@@ -396,6 +400,7 @@ fn decode_part(
         (KIND_SNAPSHOT_DELETED_TOPICS, 1) => state.deleted_topics = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_REPLACED_TOPICS, 1) => state.replaced_topics = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_PUBLICATIONS_ONLY, 1) => state.publications_only = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_BACKFILL, 1) => topic::decode_backfill_part(state, &envelope.body)?,
         (KIND_SNAPSHOT_DISABLED_SCHEDULES, 1) => state.disabled_schedules = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_ACCESS_RULE, 1) => {
             let (name, rule): (_, AccessRuleV1) = decode_body(&envelope.body)?;

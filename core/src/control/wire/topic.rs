@@ -1,15 +1,21 @@
-//! Frozen shapes of subscriptions, and of the commands about topics.
+//! Frozen shapes of subscriptions and backfills, and of the commands about topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{KIND_SNAPSHOT_SUBSCRIPTION, KIND_SUBSCRIBE, KIND_TOPIC_DELETE, KIND_UNSUBSCRIBE};
+use super::frozen::frozen;
+use super::{
+    KIND_END_BACKFILL_PHASE, KIND_SNAPSHOT_BACKFILL, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SUBSCRIBE,
+    KIND_SUBSCRIBE_SINCE, KIND_TOPIC_DELETE, KIND_UNSUBSCRIBE,
+};
 use crate::codec::{CodecError, Envelope, Kind, decode_body};
 use crate::control::{State, TopicCommand};
 use crate::id::ServiceName;
-use crate::topic::Subscription;
+use crate::job::JobId;
+use crate::time::Timestamp;
+use crate::topic::{Backfill, BackfillPhase, BackfillRequest, Subscription};
 
 #[derive(Serialize, Deserialize)]
 struct SubscriptionV1 {
@@ -24,6 +30,65 @@ struct SubscriptionV1 {
 struct SubscriptionV2 {
     first: SubscriptionV1,
     label: Arc<str>,
+}
+
+frozen!(struct BackfillRequestV1 of BackfillRequest {
+    since: Timestamp,
+    per_second: u32,
+    by: Arc<str>,
+    reason: Option<Arc<str>>,
+    at: Timestamp
+});
+
+#[derive(Serialize, Deserialize)]
+struct SubscribeSinceV1 {
+    subscription: SubscriptionV1,
+    label: Option<Arc<str>>,
+    request: BackfillRequestV1,
+}
+
+#[derive(Serialize, Deserialize)]
+enum BackfillPhaseV1 {
+    Holding,
+    Closing,
+    Done,
+}
+
+impl From<BackfillPhase> for BackfillPhaseV1 {
+    fn from(phase: BackfillPhase) -> Self {
+        match phase {
+            BackfillPhase::Holding => Self::Holding,
+            BackfillPhase::Closing => Self::Closing,
+            BackfillPhase::Done => Self::Done,
+        }
+    }
+}
+
+impl From<BackfillPhaseV1> for BackfillPhase {
+    fn from(phase: BackfillPhaseV1) -> Self {
+        match phase {
+            BackfillPhaseV1::Holding => Self::Holding,
+            BackfillPhaseV1::Closing => Self::Closing,
+            BackfillPhaseV1::Done => Self::Done,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct EndBackfillPhaseV1 {
+    topic: ServiceName,
+    service: ServiceName,
+    job: u64,
+    phase: BackfillPhaseV1,
+}
+
+#[derive(Serialize, Deserialize)]
+struct BackfillV1 {
+    topic: ServiceName,
+    service: ServiceName,
+    job: u64,
+    since: Option<Timestamp>,
+    phase: BackfillPhaseV1,
 }
 
 fn encode_subscription(
@@ -59,6 +124,22 @@ pub(super) fn encode(command: &TopicCommand) -> Envelope {
         TopicCommand::Subscribe { topic, service, subscription } => {
             encode_subscription(KIND_SUBSCRIBE, topic, service, subscription)
         }
+        TopicCommand::SubscribeSince { topic, service, subscription, request } => {
+            let Subscription { message_types, metadata, label } = (**subscription).clone();
+            let subscription =
+                SubscriptionV1 { topic: topic.clone(), service: service.clone(), message_types, metadata };
+            let body = SubscribeSinceV1 { subscription, label, request: (**request).clone().into() };
+            Envelope::required(KIND_SUBSCRIBE_SINCE, 1, &body)
+        }
+        TopicCommand::EndBackfillPhase { topic, service, job, phase } => {
+            let body = EndBackfillPhaseV1 {
+                topic: topic.clone(),
+                service: service.clone(),
+                job: job.0,
+                phase: (*phase).into(),
+            };
+            Envelope::required(KIND_END_BACKFILL_PHASE, 1, &body)
+        }
         TopicCommand::Unsubscribe { topic, service } => {
             Envelope::required(KIND_UNSUBSCRIBE, 1, &(topic, service))
         }
@@ -73,6 +154,16 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Option<TopicCommand>, CodecE
         (KIND_SUBSCRIBE, 1 | 2) => {
             let (topic, service, subscription) = decode_subscription(envelope)?;
             TopicCommand::Subscribe { topic, service, subscription }
+        }
+        (KIND_SUBSCRIBE_SINCE, 1) => {
+            let SubscribeSinceV1 { subscription, label, request } = decode_body(body)?;
+            let SubscriptionV1 { topic, service, message_types, metadata } = subscription;
+            let subscription = Arc::new(Subscription { message_types, metadata, label });
+            TopicCommand::SubscribeSince { topic, service, subscription, request: Box::new(request.into()) }
+        }
+        (KIND_END_BACKFILL_PHASE, 1) => {
+            let EndBackfillPhaseV1 { topic, service, job, phase } = decode_body(body)?;
+            TopicCommand::EndBackfillPhase { topic, service, job: JobId(job), phase: phase.into() }
         }
         (KIND_UNSUBSCRIBE, 1) => {
             let (topic, service) = decode_body(body)?;
@@ -94,5 +185,30 @@ pub(super) fn snapshot_parts(state: &State) -> impl Iterator<Item = Envelope> {
 pub(super) fn decode_part(state: &mut State, envelope: &Envelope) -> Result<(), CodecError> {
     let (topic, service, subscription) = decode_subscription(envelope)?;
     state.subscriptions.entry(topic).or_default().insert(service, subscription);
+    Ok(())
+}
+
+/// One part for each backfill.
+pub(super) fn backfill_parts(state: &State) -> impl Iterator<Item = Envelope> {
+    state.backfills.iter().flat_map(|(topic, subscribers)| {
+        subscribers.iter().map(move |(service, backfill)| {
+            let Backfill { job, since, phase } = *backfill;
+            let body = BackfillV1 {
+                topic: topic.clone(),
+                service: service.clone(),
+                job: job.0,
+                since,
+                phase: phase.into(),
+            };
+            Envelope::required(KIND_SNAPSHOT_BACKFILL, 1, &body)
+        })
+    })
+}
+
+pub(super) fn decode_backfill_part(state: &mut State, body: &[u8]) -> Result<(), CodecError> {
+    let BackfillV1 { topic, service, job, since, phase } = decode_body(body)?;
+
+    let backfill = Backfill { job: JobId(job), since, phase: phase.into() };
+    state.backfills.entry(topic).or_default().insert(service, backfill);
     Ok(())
 }

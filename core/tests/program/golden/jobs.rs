@@ -90,12 +90,16 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         with_copies: true,
         ..Selector::default()
     };
+    let cause =
+        Selector { error: Some("".into()), target_reason: Some("no handler".into()), ..Selector::default() };
     let commands = vec![
         ("job_begin", begin(spec())),
         ("job_begin_replay", begin(plain(Action::Replay))),
         ("job_begin_discard", begin(plain(Action::Discard))),
         ("job_begin_cancel", begin(plain(Action::Cancel))),
         ("job_begin_erase", begin(JobSpec { selector: erasure, ..plain(Action::Erase) })),
+        ("job_begin_replay_by_cause", begin(JobSpec { selector: cause.clone(), ..plain(Action::Replay) })),
+        ("job_begin_discard_by_cause", begin(JobSpec { selector: cause, ..plain(Action::Discard) })),
         ("job_turn", JobCommand::Progress(Box::new(progress()))),
         ("job_turn_later", JobCommand::Progress(Box::new(later))),
         ("job_turn_deferred", deferring()),

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Formats, Machine, Refusal, Registration, Reply, TopicCommand};
 use hub_core::id::{NodeId, ServiceName};
+use hub_core::job::JobId;
 use hub_core::port::{Entry, MemoryMachine as _};
 use hub_core::registry::DeliveryMode;
-use hub_core::topic::Subscription;
+use hub_core::topic::{BackfillPhase, BackfillRequest, Subscription};
 
 use super::{at, golden, name, secret, snapshot_bytes, submitted};
 
@@ -33,12 +34,37 @@ fn subscribe() -> Command {
     Command::Topic(TopicCommand::Subscribe { topic: topic(), service: name(), subscription: subscription() })
 }
 
+/// Since version 0.4.
+fn subscribe_since() -> Command {
+    let request = BackfillRequest {
+        since: at(1),
+        per_second: 300,
+        by: "ops".into(),
+        reason: Some("why".into()),
+        at: at(2),
+    };
+    Command::Topic(TopicCommand::SubscribeSince {
+        topic: topic(),
+        service: name(),
+        subscription: subscription(),
+        request: Box::new(request),
+    })
+}
+
+/// Since version 0.4.
+fn end_backfill_phase() -> Command {
+    let phase = BackfillPhase::Closing;
+    Command::Topic(TopicCommand::EndBackfillPhase { topic: topic(), service: name(), job: JobId(300), phase })
+}
+
 pub(super) fn commands() -> Vec<(&'static str, Command)> {
     vec![
         ("register_pull", register(name(), DeliveryMode::Pull)),
         ("register_topic", register(topic(), DeliveryMode::Topic)),
         ("register_publications_only", register_publications_only()),
         ("topic_subscribe", subscribe()),
+        ("topic_subscribe_since", subscribe_since()),
+        ("topic_end_backfill_phase", end_backfill_phase()),
         ("topic_unsubscribe", Command::Topic(TopicCommand::Unsubscribe { topic: topic(), service: name() })),
         ("topic_delete", Command::Topic(TopicCommand::Delete { topic: topic() })),
     ]
@@ -100,4 +126,18 @@ fn snapshots_with_topics_that_take_only_publications_are_read() {
     let machine = super::check_snapshot("snapshot_publications_only", commands);
 
     assert!(machine.state().publications_only.contains(&topic()));
+}
+
+#[test]
+fn snapshots_with_backfills_are_read() {
+    let commands = [
+        Command::FinishUpgrade(Formats::V0_4),
+        register(name(), DeliveryMode::Pull),
+        register(topic(), DeliveryMode::Topic),
+        subscribe_since(),
+    ];
+
+    let machine = super::check_snapshot("snapshot_backfills", commands);
+
+    assert!(machine.state().holds_copies(&topic(), &name()));
 }

@@ -30,8 +30,10 @@ static INSERT: LazyLock<String> = LazyLock::new(|| {
 
 fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
     let message_rows: Vec<MessageRow<'_>> = rows.iter().map(|row| MessageRow::from(&row.message)).collect();
-    let hold_rows: Vec<HoldRow<'_>> =
-        rows.iter().map(|row| row.message.hold.as_ref().map(HoldRow::from).unwrap_or_default()).collect();
+    let hold_rows: Vec<HoldRow<'_>> = rows
+        .iter()
+        .map(|row| HoldRow::new(row.message.hold.as_ref(), row.message.extras.as_deref()))
+        .collect();
     let now = ports.clock.moment();
     let query = sqlx::query(INSERT.as_str())
         .bind(ports.node.0.cast_signed())

@@ -159,7 +159,8 @@ pub(super) fn insert_deliveries(open: &[(&StoredMessage, &DeliveryState)], offse
 
 /// Inserts the state of held messages.
 pub(super) fn insert_held(rows: &[(&StoredMessage, &HoldKind)], offset: ClockOffset) -> PgQuery {
-    let hold_rows: Vec<HoldRow<'_>> = rows.iter().map(|(_, hold)| HoldRow::from(*hold)).collect();
+    let hold_rows: Vec<HoldRow<'_>> =
+        rows.iter().map(|(row, hold)| HoldRow::new(Some(*hold), row.message.extras.as_deref())).collect();
     let query = sqlx::query(INSERT_HELD.as_str())
         .bind(array(rows, |(row, _)| row.message.id.0))
         .bind(array(rows, |(row, _)| row.message.sender.as_str()))

@@ -12,8 +12,8 @@ WITH moment AS MATERIALIZED (
 input AS MATERIALIZED (
     SELECT u.caller, u.key, u.fingerprint, u.lease, u.publish, u.head_start * interval '1 millisecond' AS head_start,
            u.risky_metadata, u.backlog_error, u.ordinal, {message_values}, {hold_values},
-           u.transaction_id IS NOT NULL OR u.check_path IS NOT NULL AS held,
-           u.transaction_id IS NULL AND u.check_path IS NULL AND u.backlog_error IS NULL AS open,
+           num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic) > 0 AS held,
+           num_nonnulls(u.transaction_id, u.check_path, u.backfill_topic, u.backlog_error) = 0 AS open,
            octet_length(u.content) + coalesce(octet_length(u.metadata_text), 0) AS bytes
     FROM unnest($5::text[], $6::text[], $7::bytea[], $8::int8[], $9::int8[], $10::int8[], $11::bool[], $12::text[],
                 {message_arrays}, {hold_arrays}) WITH ORDINALITY
@@ -63,9 +63,11 @@ opened AS (
 ),
 -- Held messages do not count towards a backlog. Hubs compare `check_at` with the cluster's time.
 held_back AS (
-    INSERT INTO held (id, sender, target, priority, created_at, deliver_at, expires_at, age, bytes, ordering_key, {hold_columns})
+    INSERT INTO held (id, sender, target, priority, created_at, deliver_at, expires_at, age, bytes, ordering_key, place,
+        {hold_columns})
     SELECT f.id, f.sender_service, f.target_service, f.priority, f.created_at, f.deliver_at + m.clock_offset, f.expires_at + m.clock_offset,
-        f.too_old_at - f.created_at, f.bytes, f.ordering_key, {hold_columns}
+        f.too_old_at - f.created_at, f.bytes, f.ordering_key,
+        CASE WHEN f.backfill_topic IS NOT NULL THEN nextval('first_places') END, {hold_columns}
     FROM fresh f CROSS JOIN moment m WHERE (f.id IN (SELECT s.id FROM stored s)) IS TRUE AND f.held
 ),
 counted AS (

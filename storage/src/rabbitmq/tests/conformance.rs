@@ -21,6 +21,9 @@ use crate::suite::{
 
 const CLAIMABLE: &str = "SELECT count(*) FROM deliveries WHERE target = $1 AND owner IS NULL AND due <= hub_now() \
      AND (expires_at IS NULL OR expires_at > hub_now())";
+/// Returns once no other statement is busy with an expired lease.
+const AWAIT_LEASE_SCAN: &str =
+    "SELECT id FROM deliveries WHERE owner IS NOT NULL AND lease_end <= hub_now() FOR UPDATE";
 
 /// A node's queue that waits for messages in transit. The suite expects messages immediately, but a broker takes a moment.
 struct WaitingQueue {
@@ -86,7 +89,9 @@ impl DeliveryQueue for WaitingQueue {
     }
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
-        self.queue.due().await
+        let due = self.queue.due().await;
+        sqlx::query(AWAIT_LEASE_SCAN).execute(&mut *self.database.lock().await).await.unwrap();
+        due
     }
 
     fn waits_for_results(&self) -> bool {
@@ -112,6 +117,7 @@ async fn run_case(number: usize, tables: &str, broker: &str, case: &suite::Case)
     let harness = Harness {
         store: Arc::new(hub.store.clone()),
         transactions: Arc::new(hub.store.clone()),
+        backfills: Arc::new(hub.store.clone()),
         audit: Arc::new(hub.store.clone()),
         consumers: Arc::new(hub.store.clone()),
         queue: Arc::new(queue),

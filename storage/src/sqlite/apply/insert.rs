@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hub_core::delivery::{Claim, DeadReason};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::message::{NewMessage, Status};
+use hub_core::message::{HoldKind, NewMessage, Status};
 use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits};
 use hub_core::time::Timestamp;
 
@@ -22,6 +22,10 @@ type AcceptResult = Result<Accepted, AcceptRefusal>;
 
 impl Applier<'_> {
     pub(super) async fn insert(&mut self, insert: Insert) -> Result<Vec<AcceptResult>, DbError> {
+        if insert.items.iter().any(|item| item.message.hold == Some(HoldKind::Backfill)) {
+            self.upgrade_to_v0_4().await?;
+        }
+
         self.load_backlog_ages(&insert).await?;
         if insert.atomic
             && let Some(rejections) = self.check_atomic_batch(&insert)

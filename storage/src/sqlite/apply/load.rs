@@ -85,6 +85,7 @@ impl ReadSet {
                 | Command::Sweep(_)
                 | Command::TrimHistory(_)
                 | Command::SetKeyRetention(_)
+                | Command::RecordCopy { .. }
                 | Command::Audit(_)
                 | Command::PruneAudit(_)
                 | Command::Archive(_)

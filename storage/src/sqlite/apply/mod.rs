@@ -3,6 +3,7 @@
 
 mod ack;
 mod applier;
+mod backfill;
 mod claim;
 mod erase;
 mod held;
@@ -171,6 +172,10 @@ pub(super) async fn entries(
                     Reply::Swept(SweepReport::default())
                 }
                 Command::Erase(erasure) => Reply::Statuses(applier.erase(erasure).await?),
+                Command::RecordCopy { publication, subscriber } => {
+                    applier.record_copy(publication, &subscriber).await?;
+                    Reply::Settled(Vec::new())
+                }
                 Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });
         }

@@ -63,7 +63,7 @@ impl Applier<'_> {
     }
 
     /// The messages with derived ids that must not be stored, because the byte limit may have taken an earlier copy. Only a leader
-    /// that was frozen or cut off sends those: a message with a tombstone, or a copy of a publication that has finished.
+    /// that was frozen or cut off sends those: a message with a tombstone, or the fan-out's copy of a finished publication.
     pub(super) async fn find_trimmed(&mut self, insert: &Insert) -> Result<HashSet<MessageId>, DbError> {
         let Some(Retention { trimmed_until, .. }) = self.machine.retention else { return Ok(HashSet::new()) };
 
@@ -71,7 +71,7 @@ impl Applier<'_> {
         for Item { message, .. } in
             insert.items.iter().filter(|item| item.message.created_at <= trimmed_until)
         {
-            let Some(extras) = &message.extras else { continue };
+            let Some(extras) = message.extras.as_ref().filter(|extras| !extras.backfill) else { continue };
             copies.extend(extras.publication_id.map(|publication| (message.id, publication)));
             others.extend(extras.is_from_saga_or_schedule().then_some(message.id));
         }

@@ -39,6 +39,7 @@ const KIND_TRIM_HISTORY: Kind = 117;
 const KIND_SET_KEY_RETENTION: Kind = 118;
 const KIND_EXTEND_LEASES: Kind = 119;
 const KIND_ERASE: Kind = 120;
+const KIND_RECORD_COPY: Kind = 121;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +94,13 @@ pub enum Command {
     SetKeyRetention(Duration),
     /// Erase the content of messages and of a saga. Answers `Statuses`. Needs the formats of version 0.4.
     Erase(Erasure),
+    /// Add a subscriber to those of a publication's fan-out. Answers `Settled`. Needs the formats of version 0.4.
+    RecordCopy {
+        /// The publication.
+        publication: MessageId,
+        /// The subscriber.
+        subscriber: ServiceName,
+    },
 }
 
 impl Command {
@@ -307,6 +315,9 @@ impl codec::Command for Command {
                 Envelope::required(KIND_SET_KEY_RETENTION, 1, &wire::millis(*keys))
             }
             Self::Erase(erasure) => Envelope::required(KIND_ERASE, 1, &wire::ErasureV1::of(erasure)),
+            Self::RecordCopy { publication, subscriber } => {
+                Envelope::required(KIND_RECORD_COPY, 1, &wire::RecordCopyV1::of(*publication, subscriber))
+            }
             Self::MakeDue(ids) => Envelope::required(KIND_EXPEDITE, 1, &wire::IdsV1::of(ids)),
             Self::Expedite(ids) => Envelope::required(KIND_EXPEDITE, 2, &wire::IdsV1::of(ids)),
             Self::DropDeadLetters(ids) => {
@@ -350,6 +361,7 @@ impl codec::Command for Command {
                 Self::SetKeyRetention(Duration::from_millis(codec::decode_body(body)?))
             }
             (KIND_ERASE, 1) => Self::Erase(wire::decode_erasure(body)?),
+            (KIND_RECORD_COPY, 1) => wire::decode_record_copy(body)?,
             _ => return envelope.unknown(),
         }))
     }
@@ -359,7 +371,7 @@ impl codec::Command for Command {
             Self::Insert(insert) => insert.items.iter().map(|item| item.message.size_hint() + 128).sum(),
             Self::Settle(all) => all.iter().map(settlement_size).sum(),
             Self::Ack(acks) => acks.iter().map(|ack| 32 + ack.reply.as_deref().map_or(0, str::len)).sum(),
-            Self::Take { .. } => 128,
+            Self::Take { .. } | Self::RecordCopy { .. } => 128,
             Self::Claim(claim) => 64 + 64 * claim.free_slots.len(),
             Self::Sweep(sweep) => 64 + 64 * sweep.unregistered.len(),
             Self::Audit(all) => all.iter().map(audit_size).sum(),

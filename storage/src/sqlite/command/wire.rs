@@ -562,7 +562,12 @@ pub(super) struct PruneArchiveV1 {
 #[derive(Serialize, Deserialize)]
 enum HoldV1<S> {
     Transaction([u8; 16]),
-    Sender { path: S, check_at: i64 },
+    Sender {
+        path: S,
+        check_at: i64,
+    },
+    /// Since version 0.4.
+    Backfill,
 }
 
 impl<'a> HoldV1<&'a str> {
@@ -570,6 +575,7 @@ impl<'a> HoldV1<&'a str> {
         match hold {
             HoldKind::Transaction(id) => Self::Transaction(id.0.into_bytes()),
             HoldKind::Sender { path, check_at } => Self::Sender { path, check_at: check_at.as_millis() },
+            HoldKind::Backfill => Self::Backfill,
         }
     }
 }
@@ -581,6 +587,7 @@ impl HoldV1<Text> {
             Self::Sender { path, check_at } => {
                 HoldKind::Sender { path, check_at: Timestamp::from_millis(check_at) }
             }
+            Self::Backfill => HoldKind::Backfill,
         }
     }
 }
@@ -906,6 +913,23 @@ pub(super) fn decode_erasure(bytes: &[u8]) -> Result<Erasure, CodecError> {
         record: wire.record,
     });
     Ok(Erasure { messages: messages.into_ids(), saga, at: Timestamp::from_millis(at) })
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct RecordCopyV1 {
+    publication: [u8; 16],
+    subscriber: ServiceName,
+}
+
+impl RecordCopyV1 {
+    pub(super) fn of(publication: MessageId, subscriber: &ServiceName) -> Self {
+        Self { publication: publication.0.into_bytes(), subscriber: subscriber.clone() }
+    }
+}
+
+pub(super) fn decode_record_copy(bytes: &[u8]) -> Result<Command, CodecError> {
+    let RecordCopyV1 { publication, subscriber } = decode_body(bytes)?;
+    Ok(Command::RecordCopy { publication: MessageId(Uuid::from_bytes(publication)), subscriber })
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Reads dead letters: the newest ones grouped by target and cause, and those that are no longer kept.
+//! Reads dead letters: the newest ones grouped by target, type and cause, and those that are no longer kept.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{DeadGroup, DeadGroups};
 use hub_core::port::RetentionCutoff;
+use hub_core::target_reason;
 use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
 
@@ -40,13 +41,15 @@ macro_rules! groups {
     ($which:ident) => {
         concat!(
             "SELECT n.target_service AS target_service, n.dead_reason AS dead_reason, n.error_message AS error_message, \
+             n.message_type AS message_type, \
+             (SELECT a.response FROM attempts a WHERE a.id = n.id ORDER BY a.number DESC LIMIT 1) AS response, \
              count(*) AS count, min(n.processed_at) AS oldest, max(n.processed_at) AS newest, max(n.id) AS id FROM (",
             newest!(
-                "m.target_service, m.sender_service, m.dead_reason, m.error_message, m.processed_at, m.id",
+                "m.target_service, m.sender_service, m.message_type, m.dead_reason, m.error_message, m.processed_at, m.id",
                 $which
             ),
             " LIMIT +?2) n WHERE ?3 IS NULL OR n.sender_service = ?3 OR n.target_service = ?3 \
-             GROUP BY 1, 2, 3 ORDER BY 4 DESC, 1, 2, 3"
+             GROUP BY 1, 2, 3, 4, 5"
         )
     };
 }
@@ -90,7 +93,7 @@ impl Reader {
         let groups = groups.await.map_err(DbError::sql(during))?;
         let more = sqlx::query_scalar(more).bind(target).bind(limit).fetch_one(&pool);
         let more: bool = more.await.map_err(DbError::sql(during))?;
-        Ok(DeadGroups { groups: groups.iter().map(read_group).collect::<Result<_, _>>()?, complete: !more })
+        Ok(DeadGroups::new(groups.iter().map(read_group).collect::<Result<_, _>>()?, !more))
     }
 
     /// The sizes of dead letters; see the port.
@@ -137,6 +140,10 @@ fn read_group(row: &SqliteRow) -> Result<DeadGroup, DbError> {
         target: column::parse(row, "target_service")?,
         reason: reason.ok_or_else(|| DbError::Corrupt("a dead letter has no reason".to_owned()))?,
         error: column::optional_text(row, "error_message")?,
+        message_type: column::text(row, "message_type")?,
+        target_reason: column::optional_text(row, "response")?
+            .as_deref()
+            .and_then(target_reason::from_response),
         count: column::unsigned(row, "count")?,
         oldest: column::time(row, "oldest")?,
         newest: column::time(row, "newest")?,

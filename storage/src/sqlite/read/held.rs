@@ -18,7 +18,8 @@ use crate::sqlite::table::{archive, held};
 static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT {}, m.target_service AS target, m.ordering_key AS ordering_key FROM held h LEFT JOIN messages m ON m.id = h.id \
-         WHERE h.id > ?1 AND h.id < ?2 ORDER BY h.id LIMIT +?3",
+         WHERE h.id > ?1 AND h.id < ?2 AND (h.transaction_id IS NOT NULL OR h.check_path IS NOT NULL) \
+         ORDER BY h.id LIMIT +?3",
         held::select_all()
     )
 });

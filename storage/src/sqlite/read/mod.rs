@@ -5,6 +5,7 @@ mod blocked_keys;
 mod counts;
 mod dead_letters;
 mod held;
+mod held_copies;
 mod history;
 mod indexes;
 mod integrity;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Message, QueueStats, Record, Summary};
+use hub_core::message::{Attempt, Message, QueueStats, Record, Summary};
 use hub_core::port::SnapshotReader;
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
@@ -32,7 +33,7 @@ use super::backup::{self, NeededHistory};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::record::with_attempts;
-use super::table::release_places;
+use super::table::{attempts, release_places};
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
 use super::{database, record};
@@ -119,6 +120,16 @@ impl Reader {
         let connection = self.up_to_date_pool().await?.acquire().await;
         let mut connection = connection.map_err(DbError::sql("reading places"))?;
         release_places::find(&mut connection, ids).await
+    }
+
+    /// The last attempt of each message that has one.
+    pub(super) async fn last_attempts(
+        &self,
+        ids: &[MessageId],
+    ) -> Result<HashMap<MessageId, Attempt>, DbError> {
+        let connection = self.up_to_date_pool().await?.acquire().await;
+        let mut connection = connection.map_err(DbError::sql("reading attempts"))?;
+        attempts::find_last(&mut connection, ids).await
     }
 
     /// Those of the messages that exist and are intact, by id. Like [`Self::record`], this forces no commit.

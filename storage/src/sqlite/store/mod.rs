@@ -1,6 +1,7 @@
 //! The message store and delivery queue over a replicated group of [`SqliteMachine`](super::SqliteMachine)s.
 
 mod audit;
+mod backfills;
 mod consumers;
 mod disk;
 mod expedite;
@@ -21,7 +22,9 @@ use hub_core::control::{ArchiveRow, Formats};
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::membership::headroom::DiskHeadroom;
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
+use hub_core::message::{
+    Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
+};
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock, Consistency,
     DeadLetterOutcome, Erasure, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError, ReadError,
@@ -209,6 +212,14 @@ impl MessageStore for Store {
 
     async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
         Ok(self.inner.ports.reader.list(filter, after, limit).await?)
+    }
+
+    async fn last_attempts(
+        &self,
+        ids: &[MessageId],
+        _: Instant,
+    ) -> Result<HashMap<MessageId, Attempt>, StoreError> {
+        Ok(self.inner.ports.reader.last_attempts(ids).await?)
     }
 
     async fn dead_groups(

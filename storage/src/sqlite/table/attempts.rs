@@ -1,5 +1,6 @@
 //! The table `attempts`: the attempts to deliver each message, as they ended.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use hub_core::delivery::AttemptOutcome;
@@ -55,6 +56,23 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<Attempt, DbError> {
         error_class: column::optional_text(row, "error_class")?,
         response: column::optional_text(row, "response")?,
     })
+}
+
+/// The last attempt of each message that has one. Leaves out damaged rows, which a read of their message reports.
+pub(in crate::sqlite) async fn find_last(
+    connection: &mut SqliteConnection,
+    ids: &[MessageId],
+) -> Result<HashMap<MessageId, Attempt>, DbError> {
+    static SELECT: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let head = format!(
+            "SELECT {} FROM attempts a WHERE a.number = (SELECT max(b.number) FROM attempts b WHERE b.id = a.id) AND a.id",
+            select_all()
+        );
+        BulkStatement::in_list("reading attempts", &head)
+    });
+
+    let rows = SELECT.fetch(connection, ids, bind_id).await?;
+    Ok(rows.iter().filter_map(|row| column::message_id(row, "id").ok().zip(read(row).ok())).collect())
 }
 
 fn bind(query: Query, id: MessageId, attempt: &Attempt) -> Query {

@@ -41,12 +41,10 @@ pub(in crate::sqlite) fn read_joined_hold(row: &SqliteRow) -> Result<Option<Hold
 }
 
 fn read_hold(row: &SqliteRow) -> Result<HoldKind, DbError> {
-    Ok(match column::optional_uuid(row, "h.transaction_id")? {
-        Some(id) => HoldKind::Transaction(TransactionId(id)),
-        None => HoldKind::Sender {
-            path: column::text(row, "h.check_path")?,
-            check_at: column::time(row, "h.check_at")?,
-        },
+    Ok(match (column::optional_uuid(row, "h.transaction_id")?, column::optional_text(row, "h.check_path")?) {
+        (Some(id), _) => HoldKind::Transaction(TransactionId(id)),
+        (None, Some(path)) => HoldKind::Sender { path, check_at: column::time(row, "h.check_at")? },
+        (None, None) => HoldKind::Backfill,
     })
 }
 
@@ -54,6 +52,7 @@ fn bind(query: Query, (message, hold): &(&NewMessage, &HoldKind)) -> Query {
     let (transaction_id, check_path, check_at) = match hold {
         HoldKind::Transaction(id) => (Some(id.0.as_bytes().to_vec()), None, None),
         HoldKind::Sender { path, check_at } => (None, Some(path.clone()), Some(check_at.as_millis())),
+        HoldKind::Backfill => (None, None, None),
     };
     query
         .bind(blob(message.id))
@@ -72,6 +71,27 @@ pub(in crate::sqlite) async fn insert(
     static INSERT: LazyLock<BulkStatement> =
         LazyLock::new(|| BulkStatement::insert("writing held messages", "INSERT INTO held", COLUMNS));
     INSERT.execute(connection, held, bind).await
+}
+
+/// Inserts the copies that wait for a backfill, each with its place. Needs the schema of version 0.4, unless there are none.
+pub(in crate::sqlite) async fn insert_copies(
+    connection: &mut SqliteConnection,
+    copies: &[(&NewMessage, i64)],
+) -> Result<(), DbError> {
+    static INSERT: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let columns = [COLUMNS, &["topic", "subscriber", "place", "bytes"]].concat();
+        BulkStatement::insert("writing held copies", "INSERT INTO held", &columns)
+    });
+
+    INSERT.execute(connection, copies, bind_copy).await
+}
+
+fn bind_copy(query: Query, (copy, place): &(&NewMessage, i64)) -> Query {
+    bind(query, &(*copy, &HoldKind::Backfill))
+        .bind(copy.extras.as_ref().and_then(|extras| extras.topic.as_ref()).map(ToString::to_string))
+        .bind(copy.target.to_string())
+        .bind(*place)
+        .bind(copy.bytes().cast_signed())
 }
 
 pub(in crate::sqlite) async fn delete(

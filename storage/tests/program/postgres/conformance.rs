@@ -18,6 +18,7 @@ async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
     let harness = Harness {
         store: store.clone(),
         transactions: store.clone(),
+        backfills: store.clone(),
         audit: store.clone(),
         consumers: store.clone(),
         queue: store,

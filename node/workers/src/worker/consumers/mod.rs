@@ -209,6 +209,7 @@ impl Consumers for ConsumerManager {
         let take = Take { target, count, max_bytes: MAX_RECEIVED_BYTES, lease };
         let consumer = self.waiting.register(&take.target);
         loop {
+            self.ports.stats.note_poll(&take.target);
             if let Some(service) = self.receiving_service(&take.target) {
                 let leased = self.take(&service, &take, self.ports.clock.instant() + timeout).await?;
                 if leased.len() >= count as usize {

@@ -9,7 +9,7 @@ use hub_core::control::{RestoreHold, State};
 use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, BacklogLimits, Consistency, MessageStore, StoreListener};
-use hub_core::stats::Recorder;
+use hub_core::stats::{Query, Range, Recorder};
 use hub_storage::sqlite::Command;
 use hub_storage::suite::SequentialIds;
 use tokio::sync::watch;
@@ -164,6 +164,22 @@ async fn an_idle_consumer_writes_nothing() {
     let written = harness.embedded.log.written.load(Ordering::SeqCst);
     assert_eq!(harness.receive().await, None);
     assert_eq!(harness.embedded.log.written.load(Ordering::SeqCst), written);
+}
+
+#[tokio::test]
+async fn a_poll_is_noted_although_it_finds_nothing() {
+    let harness = Harness::new().await;
+    let clock = &harness.embedded.clock;
+    let printer: ServiceName = "printer".parse().unwrap();
+    let poll_age = || {
+        let report = harness.manager.ports.stats.report(&Query::new(Range::Hour, None, clock.now()));
+        report.poll_ages.unwrap().get(&printer).copied()
+    };
+    assert_eq!(poll_age(), None);
+
+    assert_eq!(harness.receive().await, None);
+
+    assert!(poll_age().is_some());
 }
 
 #[tokio::test]

@@ -82,7 +82,12 @@ impl BatchRunner<'_> {
         }
 
         let publications: Vec<_> = leased.iter().map(|one| Publication::new(&one.message, &state)).collect();
-        if let Err(error) = self.store_copies(topic, &publications, &leased).await {
+        let stored = async {
+            self.release_closing(&state, topic).await?;
+            self.store_copies(topic, &publications, &leased).await?;
+            self.release_late(&state, topic, &leased).await
+        };
+        if let Err(error) = stored.await {
             // Some copies may exist, so this is no release: a cancellation must say that the message may have arrived.
             let retry = SettleOutcome::RetryAt { at: clock.now().plus(RETRY_DELAY), counted: false };
             self.settle_all(&leased, &retry).await?;
@@ -212,7 +217,7 @@ impl BatchRunner<'_> {
         self.ports.queue.settle_leases(settlements.collect(), self.deadline()).await.map(drop)
     }
 
-    fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.ports.clock.instant() + STEP_TIMEOUT
     }
 }

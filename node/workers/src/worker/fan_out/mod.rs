@@ -1,9 +1,10 @@
 //! The fan-out: consumes the publications of topics, and stores a copy for each subscriber. It runs on the nodes that deliver.
 //!
-//! `batch` handles the publications of one topic; this module decides when. After a crash, the leases on the publications expire,
-//! and the steps are repeated. The ids of copies are derived, so none is stored twice.
+//! `batch` handles the publications of one topic; this module decides when. `handover` ends the holds of a backfill. After a crash,
+//! the leases on the publications expire, and the steps are repeated. The ids of copies are derived, so none is stored twice.
 
 mod batch;
+mod handover;
 mod metrics;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply};
 use hub_core::id::{NodeId, ServiceName};
-use hub_core::port::{Clock, ConsumerQueue, MessageStore, Replicator};
+use hub_core::port::{BackfillStore, Clock, ConsumerQueue, MessageStore, Replicator};
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
 use parking_lot::Mutex;
@@ -43,6 +44,8 @@ pub struct Ports {
     pub queue: Arc<dyn ConsumerQueue>,
     /// Stores the copies.
     pub store: Arc<dyn MessageStore>,
+    /// Releases the last copies that a backfill has held.
+    pub backfills: Arc<dyn BackfillStore>,
     /// The control group, for its read barrier.
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The control state.

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use hub_core::control::State;
 use hub_core::id::{MessageId, SagaId};
+use hub_core::job::JobId;
 use hub_core::message::{Extras, Filter, NewMessage, Priority, Record, SagaExtras, Status};
 use hub_core::origin::{SagaOrigin, SagaPhase};
 use hub_core::port::{
@@ -11,7 +12,7 @@ use hub_core::port::{
 };
 use hub_core::registry::{DeliveryMode, Service};
 use hub_core::stats::Recorder;
-use hub_core::topic::{Subscription, copies_of};
+use hub_core::topic::{Backfill, BackfillPhase, Subscription, copies_of};
 use hub_storage::sqlite;
 use tokio::sync::watch;
 
@@ -87,6 +88,7 @@ impl Harness {
             node: NodeId(1),
             queue: embedded.store.clone(),
             store: embedded.store.clone(),
+            backfills: embedded.store.clone(),
             control: control.clone(),
             registry: control.local.subscribe(),
             is_delivering: Arc::new(|| true),
@@ -391,4 +393,70 @@ async fn a_publication_that_was_delayed_for_days_does_not_trip_the_age_limit() {
     embedded.accept(embedded.message("a")).await;
     assert_eq!(embedded.store.sweep(&|_| true, DAY, 10, embedded.deadline()).await.unwrap().dead_lettered, 0);
     assert_eq!(harness.copies(id).await[0].retry_at, deliver_at);
+}
+
+impl Harness {
+    fn set_backfill_phase(&self, phase: BackfillPhase) {
+        self.change(|state| set_backfill_phase(state, phase));
+    }
+
+    async fn publish_keyed(&self) -> MessageId {
+        self.embedded
+            .accept(NewMessage { ordering_key: Some("ada".into()), ..self.embedded.message(TOPIC) })
+            .await
+    }
+
+    /// The publications whose copies have joined the key at this subscriber.
+    async fn key_of(&self, subscriber: &str) -> Vec<MessageId> {
+        let key = self.embedded.store.list_key(&subscriber.parse().unwrap(), "ada", None, 10).await.unwrap();
+        key.items.iter().map(|copy| copy.message.publication().unwrap().1).collect()
+    }
+}
+
+fn set_backfill_phase(state: &mut State, phase: BackfillPhase) {
+    let backfill = Backfill { job: JobId(1), since: None, phase };
+    state.backfills.entry(topic().name).or_default().insert("new".parse().unwrap(), backfill);
+}
+
+#[tokio::test]
+async fn a_backfill_holds_only_the_keyed_copies_of_its_subscriber_and_no_later_copy_passes_them() {
+    let harness = Harness::new(BacklogLimits::NONE).await;
+    harness.subscribe("old");
+    harness.subscribe("new");
+    harness.set_backfill_phase(BackfillPhase::Holding);
+
+    let (first, plain) = (harness.publish_keyed().await, harness.publish().await);
+    harness.run_batch().await;
+    assert_eq!((harness.key_of("old").await, harness.key_of("new").await), (vec![first], vec![]));
+    assert!(harness.copies(plain).await.iter().all(|copy| copy.status == Status::Pending));
+
+    harness.set_backfill_phase(BackfillPhase::Closing);
+    let second = harness.publish_keyed().await;
+    harness.run_batch().await;
+    assert_eq!(harness.key_of("new").await, [first, second]);
+}
+
+#[tokio::test]
+async fn a_copy_that_is_held_after_the_end_of_a_backfill_is_released_before_the_next_even_after_a_failure() {
+    for fault in [None, Some(Fault::ReplyLost)] {
+        let harness = Harness::new(BacklogLimits::NONE).await;
+        harness.subscribe("new");
+        harness.set_backfill_phase(BackfillPhase::Holding);
+        let published = [harness.publish_keyed().await, harness.publish_keyed().await];
+
+        // The backfill ends while the fan-out stores the first copy.
+        let control = Arc::clone(&harness.control);
+        harness.embedded.log.set_faults(move |command| {
+            let sqlite::Command::Insert(insert) = command else { return None };
+            insert.items[0].message.hold.as_ref()?;
+            set_backfill_phase(control.leader.lock().as_mut().unwrap(), BackfillPhase::Done);
+            fault
+        });
+
+        for _ in 0..3 {
+            harness.run_batch().await;
+            harness.embedded.clock.advance(RETRY_DELAY);
+        }
+        assert_eq!(harness.key_of("new").await, published);
+    }
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::{Command, Formats, JobCommand};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::job::{Job, JobCounts, JobCursor, JobId, JobProgress};
-use hub_core::message::Record;
+use hub_core::job::{Action, Job, JobCounts, JobCursor, JobId, JobProgress};
+use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Consistency, StoreError, Submitted};
 use uuid::Uuid;
 
@@ -121,8 +121,10 @@ impl<'a> JobRunner<'a> {
         };
         if job.page.is_empty() {
             if job.matched.is_none() {
-                let (matched, start) = self.count(job).await?;
-                return Ok(Some(JobProgress { matched: Some(matched), cursor: Some(start), ..blank }));
+                if job.spec.action == Action::Backfill {
+                    self.wait_for_running_fan_outs(job).await?;
+                }
+                return self.count(job, blank).await.map(Some);
             }
             let NextPage { items: next, cursor, deferred, waits_for } = reader.read(job).await?;
             let progress = JobProgress { next, cursor, deferred, waits_for, ..blank.clone() };
@@ -157,23 +159,71 @@ impl<'a> JobRunner<'a> {
     /// Makes this node catch up with the store, so that its lists hold everything that existed when the job began. Any fresh read
     /// does that.
     async fn catch_up(&self) -> Result<(), StoreError> {
-        let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
-        self.ports.store.get(MessageId(Uuid::nil()), Consistency::Linearizable, deadline).await.map(drop)
+        self.ports
+            .store
+            .get(MessageId(Uuid::nil()), Consistency::Linearizable, self.ports.deadline())
+            .await
+            .map(drop)
     }
 
-    /// Counts the messages, and chooses the list to begin with. One that changes its state meanwhile is read twice.
-    async fn count(&self, job: &Job) -> Result<(u64, JobCursor), StoreError> {
+    /// A fan-out that began before the subscription leaves the subscriber out. The job must find those publications delivered.
+    async fn wait_for_running_fan_outs(&self, job: &Job) -> Result<(), StoreError> {
+        let store = &self.ports.store;
+        let leased = Filter {
+            status: Some(Status::Delivering),
+            target: job.spec.selector.target.clone(),
+            ..Filter::default()
+        };
+
+        let mut running = Vec::new();
+        let mut after = None;
+        loop {
+            let page = store.list(&leased, after, MAX_PAGE_SIZE).await?;
+            running.extend(page.items.iter().map(|record| record.message.id));
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+
+        for id in running {
+            let is_leased = |record: Record| record.status == Status::Delivering;
+            while self.job().is_some()
+                && store
+                    .get(id, Consistency::Linearizable, self.ports.deadline())
+                    .await?
+                    .is_some_and(is_leased)
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        self.catch_up().await
+    }
+
+    /// Counts the messages, and chooses the list to begin with.
+    async fn count(&self, job: &Job, blank: JobProgress) -> Result<JobProgress, StoreError> {
+        let action = job.spec.action;
         let (mut has_keys, mut has_dead_heads) = (false, false);
-        let mut matched = HashSet::new();
+        let (mut matched, mut skipped) = (0, 0);
+
+        // A job that reads several lists can find a message twice.
+        let mut seen = HashSet::new();
+        let mut is_new = |id: &Uuid| action.fills_backlog() || seen.insert(*id);
+
         let mut cursor = Some(JobCursor::default());
         while let Some(at) = cursor.filter(|_| self.job().is_some()) {
             let found = self.ports.scan(&job.spec, at, MAX_PAGE_SIZE).await?;
-            matched.extend(found.records.iter().map(|record| record.message.id.0));
-            matched.extend(found.sagas.iter().map(|saga| saga.0));
+            let messages = found.records.iter().map(|record| record.message.id.0);
+            let sagas = found.sagas.iter().map(|saga| saga.0);
 
             // The job reports these as skipped, because its caller must not take them for erased.
-            let kept = found.excluded.iter().filter(|(_, exclusion)| exclusion.keeps_content());
-            matched.extend(kept.map(|(id, _)| id.0));
+            let kept =
+                found.excluded.iter().filter(|(_, exclusion)| exclusion.keeps_content()).map(|(id, _)| id.0);
+            matched += messages.chain(sagas).chain(kept).filter(&mut is_new).count() as u64;
+
+            if action == Action::Backfill {
+                skipped += found.excluded.len() as u64;
+            }
 
             has_keys |= found.records.iter().any(|record| record.message.ordering_key.is_some());
             has_dead_heads |= found.records.iter().any(Record::is_dead_head);
@@ -181,13 +231,16 @@ impl<'a> JobRunner<'a> {
         }
 
         let keeps_order =
-            has_keys && job.spec.action.fills_backlog() && self.ports.state.borrow().formats >= Formats::V0_4;
+            has_keys && action.fills_backlog() && self.ports.state.borrow().formats >= Formats::V0_4;
         let start = match (keeps_order, has_dead_heads) {
+            (false, _) if action == Action::Backfill => JobCursor::UNKEYED,
             (false, _) => JobCursor::default(),
             (true, false) => JobCursor::KEYED,
             (true, true) => JobCursor::DEAD_HEADS,
         };
-        Ok((matched.len() as u64, start))
+
+        let counts = JobCounts { skipped, ..JobCounts::default() };
+        Ok(JobProgress { matched: Some(matched + skipped), counts, cursor: Some(start), ..blank })
     }
 
     /// Reports to the cluster until the report has arrived. A repeated report has no effect.
@@ -196,8 +249,7 @@ impl<'a> JobRunner<'a> {
         let command = Command::Job(JobCommand::Progress(Box::new(progress)));
         loop {
             let proposal = Submitted { request: RequestId(Uuid::nil()), command: command.clone() };
-            let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
-            match self.ports.control.propose_in_term(self.term, vec![proposal], deadline).await {
+            match self.ports.control.propose_in_term(self.term, vec![proposal], self.ports.deadline()).await {
                 Ok(_) => break,
                 Err(error) => {
                     tracing::debug!(job = %self.id, %error, "progress of a job could not be reported yet");

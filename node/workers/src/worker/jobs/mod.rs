@@ -1,10 +1,13 @@
 //! Bulk jobs: the node that leads `control` carries them out.
 //!
 //! This file starts and ends that work. `job` works on one job during one term, `next_page` chooses the messages of a page,
-//! `page` works on them, and `budget` says how many more messages fit into a target's backlog. The control state says how far
-//! each job has come: see [`hub_core::job`].
+//! `page` works on them, and `budget` says how many more messages fit into a target's backlog. `held_copies` releases what
+//! has waited for a backfill. The control state says how far each job has come: see [`hub_core::job`].
 
+#[cfg(test)]
+mod backfill_tests;
 mod budget;
+mod held_copies;
 mod job;
 mod next_page;
 #[cfg(test)]
@@ -15,14 +18,16 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply, State};
 use hub_core::job::{Action, JobCursor, JobSpec, ScanPage, scan};
-use hub_core::port::{BacklogLimits, Clock, IdSource, MessageStore, Replicator, SharedCache, StoreError};
+use hub_core::port::{
+    BackfillStore, BacklogLimits, Clock, IdSource, MessageStore, Replicator, SharedCache, StoreError,
+};
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
 use tokio::sync::watch;
@@ -41,6 +46,8 @@ pub struct Ports {
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// The messages.
     pub store: Arc<dyn MessageStore>,
+    /// Their part that backfills use.
+    pub backfills: Arc<dyn BackfillStore>,
     /// Holds copies of messages, which an erasure removes.
     pub cache: Arc<dyn SharedCache>,
     /// The bounds of each target's backlog.
@@ -58,8 +65,12 @@ pub struct Ports {
 impl Ports {
     /// Reads the next part of a job's messages.
     async fn scan(&self, spec: &JobSpec, cursor: JobCursor, limit: u32) -> Result<ScanPage, StoreError> {
-        let sagas = self.state.borrow().sagas.clone();
-        scan(&*self.store, &sagas, spec, cursor, limit, self.clock.instant() + CALL_TIMEOUT).await
+        let state = self.state.borrow().clone();
+        scan(&*self.store, &state, spec, cursor, limit, self.deadline()).await
+    }
+
+    fn deadline(&self) -> Instant {
+        self.clock.instant() + CALL_TIMEOUT
     }
 }
 
@@ -83,6 +94,7 @@ impl JobScheduler {
                 let over = async { leadership.wait_for(|view| view.leadership != now).await.is_err() };
                 tokio::select! {
                     () = self.lead(now.term) => return,
+                    () = held_copies::release(&self.ports) => return,
                     has_ended = over => if has_ended {
                         return;
                     }

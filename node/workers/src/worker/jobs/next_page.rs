@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::job::{Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, ScanPage};
+use hub_core::job::{
+    Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, KeyedList, ScanPage,
+};
 use hub_core::message::{Message, Status};
 use hub_core::port::{Consistency, Scheduled, StoreError};
 
 use super::Ports;
 use super::budget::BacklogBudget;
-use super::job::{CALL_TIMEOUT, MAX_PAGE_SIZE};
+use super::job::MAX_PAGE_SIZE;
 
 /// Minimum messages to read at once.
 const MIN_READ_SIZE: u32 = 100;
-/// Most messages that are read one by one within one timeout.
-const MAX_SINGLE_READS: u32 = 250;
 
 /// How many batches without a match are read before the job reports its position.
 const MAX_EMPTY_READS: usize = 20;
@@ -109,7 +109,7 @@ impl<'a> PageReader<'a> {
             return Ok(key.clone());
         }
 
-        let deadline = self.ports.clock.instant() + CALL_TIMEOUT;
+        let deadline = self.ports.deadline();
         let key = match self.ports.store.get(id, Consistency::Stale, deadline).await {
             // The work on it reports that.
             Err(StoreError::Corrupt(_)) => None,
@@ -202,7 +202,7 @@ impl<'a> PageReader<'a> {
                         self.keys.insert(message.id, target_key(message));
                         builder.items.push(JobItem::new(&spec, record));
                     } else {
-                        builder.blocked.insert(message.target.clone());
+                        builder.blocked.insert(spec.destination(message).clone());
                         if !may_defer {
                             return Ok(Some(cursor));
                         }
@@ -236,18 +236,20 @@ impl<'a> PageReader<'a> {
         cursor: JobCursor,
         limit: u32,
     ) -> Result<ScanPage, StoreError> {
-        let Ports { store, clock, .. } = self.ports;
+        let ports = self.ports;
         if cursor.list != JobCursor::KEYED.list {
-            return self.ports.scan(spec, cursor, limit).await;
+            return ports.scan(spec, cursor, limit).await;
         }
+
+        let state = ports.state.borrow().clone();
+        let deadline = || ports.deadline();
+        let list = KeyedList { store: &*ports.store, state: &state, spec: &job.spec, deadline: &deadline };
 
         let order = match &mut self.key_order {
             Some(order) => order,
-            unread => unread.insert(read_key_order(self.ports, job).await?),
+            unread => unread.insert(KeyOrder::read(list).await?),
         };
-        order
-            .scan(&**store, spec, cursor.after, limit.min(MAX_SINGLE_READS), clock.instant() + CALL_TIMEOUT)
-            .await
+        order.scan(KeyedList { spec, ..list }, cursor.after, limit).await
     }
 
     /// Reserves space for a message; `false` if its target has none.
@@ -261,13 +263,14 @@ impl<'a> PageReader<'a> {
             return Ok(true);
         }
         let bytes = (message.content.len() + message.metadata.as_deref().map_or(0, str::len)) as u64;
-        let mut budget = self.budget(&message.target, builder).await?;
+        let destination = builder.job.spec.destination(message).clone();
+        let mut budget = self.budget(&destination, builder).await?;
         // The store applies its limits to new messages, and one that it refuses would hold up the whole page.
         let waited =
             builder.waits.iter().find(|(target, _)| *target == message.target).map(|(_, waited)| *waited);
         let is_rejected = action == Action::Resend && budget.store_would_reject(bytes, waited);
         let is_taken = !is_rejected && budget.try_reserve(bytes);
-        builder.budgets.insert(message.target.clone(), budget);
+        builder.budgets.insert(destination, budget);
         Ok(is_taken)
     }
 
@@ -293,15 +296,4 @@ impl<'a> PageReader<'a> {
         builder.budgets.insert(target.clone(), budget);
         Ok(budget)
     }
-}
-
-async fn read_key_order(ports: &Ports, job: &Job) -> Result<KeyOrder, StoreError> {
-    let mut order = KeyOrder::default();
-    let mut next = Some(JobCursor::KEYED);
-    while let Some(cursor) = next.filter(|cursor| cursor.list == JobCursor::KEYED.list) {
-        let found = ports.scan(&job.spec, cursor, MAX_PAGE_SIZE).await?;
-        order.extend(&*ports.store, &found.records, ports.clock.instant() + CALL_TIMEOUT).await?;
-        next = found.next;
-    }
-    Ok(order)
 }

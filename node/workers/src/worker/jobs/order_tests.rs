@@ -70,6 +70,7 @@ async fn run_job(embedded: &EmbeddedStore, action: Action, ids: &[MessageId], ba
         leadership,
         control,
         store: embedded.store.clone(),
+        backfills: embedded.store.clone(),
         cache: Arc::new(LocalCache::new(embedded.clock.clone(), Arc::new(|| 1))),
         backlog: backlog.into(),
         max_age: TIMEOUT.into(),
@@ -180,4 +181,18 @@ async fn a_resend_keeps_the_kind_of_target_that_each_message_was_accepted_for() 
 
     let resent = drain(&embedded, SettleOutcome::Delivered).await;
     assert_eq!(Vec::from_iter(resent.iter().map(|message| message.topic_as_of().is_some())), [true, false]);
+}
+
+#[tokio::test]
+async fn a_replay_keeps_the_order_although_ids_are_shuffled_across_many_reads() {
+    let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+    let mut messages: Vec<_> = (0..300).map(|index| update(&embedded, index * 7 % 300)).collect();
+    messages.sort_by_key(|message| message.content.parse::<u32>().unwrap());
+    for message in messages {
+        embedded.accept(message).await;
+    }
+    drain(&embedded, REJECTED).await;
+
+    assert_eq!(run_job(&embedded, Action::Replay, &[], BacklogLimits::NONE).await, 300);
+    assert_eq!(numbers(&drain(&embedded, SettleOutcome::Delivered).await), Vec::from_iter(0..300));
 }

@@ -10,7 +10,7 @@ use hub_core::id::{MessageId, SagaId};
 use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
 use hub_core::message::Status;
 use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, DeadLetterOutcome, StoreError};
-use hub_core::topic::is_publication;
+use hub_core::topic::{Publication, has_copy_for};
 
 use super::Ports;
 
@@ -127,6 +127,7 @@ impl PageRunner<'_> {
             Action::Discard => matches!(store.discard(item.id, until).await?, DeadLetterOutcome::Done(_)),
             Action::Cancel => return self.cancel(item.id).await,
             Action::Resend => return self.resend(item.id).await,
+            Action::Backfill => return self.backfill(item.id).await,
             Action::Erase => self.erase(item.id).await?,
         };
         Ok(if is_done { ItemOutcome::Done } else { ItemOutcome::Skipped })
@@ -164,6 +165,37 @@ impl PageRunner<'_> {
         })
     }
 
+    /// Stores the subscriber's copy of a publication, and then records it there. The id of the copy is derived, so a repeat after a
+    /// crash between the two stores no second one.
+    async fn backfill(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
+        let ports = self.ports;
+        let record = ports.store.get(id, Consistency::Stale, self.deadline).await?;
+        let (Some(record), Some(subscriber)) = (record, &self.job.spec.selector.subscriber) else {
+            return Ok(ItemOutcome::Failed);
+        };
+        if has_copy_for(&record, subscriber) == Some(true) {
+            return Ok(ItemOutcome::Done);
+        }
+
+        let now = ports.clock.now();
+        let max_age = *ports.max_age.get();
+        let copy =
+            Publication::new(&record.message, &ports.state.borrow()).backfill_copy(subscriber, now, max_age);
+        let Some(copy) = copy.filter(|_| Exclusion::find(&self.job.spec, &record, now).is_none()) else {
+            return Ok(ItemOutcome::Skipped);
+        };
+
+        // The page has reserved room in the backlog.
+        match ports.stats.accept(&*ports.store, vec![copy], AcceptMode::Always, self.deadline).await?.pop() {
+            Some(Ok(_)) => {}
+            Some(Err(_)) => return Ok(ItemOutcome::Failed),
+            None => return Err(StoreError::Unknown("the store gave no result".into())),
+        }
+
+        ports.backfills.record_copy(id, subscriber, self.deadline).await?;
+        Ok(ItemOutcome::Done)
+    }
+
     /// Sends a message again as a new one. The store accepts it only once for each job.
     async fn resend(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
         let ports = self.ports;
@@ -189,7 +221,7 @@ impl PageRunner<'_> {
             }
         };
         ports.state.borrow().apply_ordering(&mut new);
-        if is_publication(&old) {
+        if ports.state.borrow().is_publication(&old) {
             ports.state.borrow().mark_publication(&mut new);
         }
 

@@ -14,9 +14,9 @@ use hub_core::message::{
     Cursor, DeadGroups, Filter, IdempotencyKey, Message, NewMessage, Page, Priority, Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock as _, Consistency,
-    DeadLetterOutcome, Erasure, KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled, StoreError,
-    SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, BackfillStore, Backlog, BacklogLimits, CancelOutcome, Clock as _,
+    Consistency, DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetentionCutoff, RetryScope,
+    Scheduled, StoreError, SubscriptionId, SweepReport,
 };
 use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
@@ -99,6 +99,25 @@ fn dead_letter(id: MessageId) -> Record {
         retry_at: None,
         holder: None,
         attempts: Vec::new(),
+    }
+}
+
+#[async_trait]
+impl BackfillStore for FakeStore {
+    async fn record_copy(&self, _: MessageId, _: &ServiceName, _: Instant) -> Result<(), StoreError> {
+        panic!("backfills are tested over the embedded store")
+    }
+
+    async fn held_copies(&self, _: &SubscriptionId, _: u32, _: Instant) -> Result<Vec<HeldCopy>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn holding_subscriptions(&self) -> Result<Vec<SubscriptionId>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn release_copies(&self, _: &[HeldCopy], _: Instant) -> Result<(), StoreError> {
+        Ok(())
     }
 }
 
@@ -298,6 +317,7 @@ impl Harness {
             leadership,
             control: self.control.clone(),
             store: self.store.clone(),
+            backfills: self.store.clone(),
             cache: Arc::new(LocalCache::new(self.clock.clone(), Arc::new(|| 1))),
             backlog: BacklogLimits { count: 10, ..BacklogLimits::default() }.into(),
             max_age: Duration::from_secs(60).into(),

@@ -127,7 +127,7 @@ impl Scanner<'_> {
                             overdue.push(CheckBack { path: Arc::clone(path), held: message, predecessor });
                         }
                     }
-                    HoldKind::Transaction(_) => {}
+                    HoldKind::Transaction(_) | HoldKind::Backfill => {}
                 }
             }
             if !resolutions.is_empty() {

@@ -221,6 +221,9 @@ impl Model {
                 Reply::Swept(SweepReport::default())
             }
             Command::Erase(_) => panic!("the model has no contents; the store suite covers erasures"),
+            Command::RecordCopy { .. } => {
+                panic!("the model has no responses; the store suite covers backfills")
+            }
             Command::DropDeadLetters(all) => {
                 Reply::Settled(all.iter().map(|id| self.drop_dead_letter(*id)).collect())
             }

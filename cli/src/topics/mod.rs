@@ -1,11 +1,14 @@
 //! `topics`: creates topics, and subscribes services to them.
 
+mod backfill;
+
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
-use message_hub_client::{Answer, Call, SubscriptionInput, SubscriptionView, TopicPage, TopicView};
+use hyper::StatusCode;
+use message_hub_client::{Answer, Call, SubscribeInput, SubscriptionView, TopicPage, TopicView};
 use serde_json::json;
 
 use super::args::ClientArgs;
@@ -60,6 +63,8 @@ enum Command {
         /// Only with this entry of the metadata; repeat a name to allow several values.
         #[arg(long, value_name = "NAME=VALUE", value_parser = parse_entry)]
         metadata: Vec<(String, String)>,
+        #[command(flatten)]
+        backfill: backfill::Args,
     },
     /// End the subscription of a service.
     Unsubscribe(SubscriptionName),
@@ -128,11 +133,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output::note(&format!("deleted {topic}. Copies that exist are still delivered"));
             Ok(())
         }
-        Command::Subscribe { name, types, metadata } => {
-            let response = client
-                .send(Call::put(name.path()).json(json!(filters(&types, metadata)).to_string()))
-                .await?;
-            output.rows(&SUBSCRIPTION_TITLES, &[subscription_row(&response.json()?)], &response.json()?)
+        Command::Subscribe { name, types, metadata, backfill } => {
+            let input = backfill.add_to(filters(&types, metadata));
+            let response = client.send(Call::put(name.path()).json(json!(input).to_string())).await?;
+
+            let subscription = response.json()?;
+            output.rows(&SUBSCRIPTION_TITLES, &[subscription_row(&subscription)], &response.json()?)?;
+            backfill::report(&client, &name, subscription, response.status == StatusCode::CREATED).await
         }
         Command::Unsubscribe(name) => {
             client.send(Call::delete(name.path())).await?;
@@ -142,15 +149,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionInput {
+fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscribeInput {
     let mut metadata: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, value) in entries {
         metadata.entry(name).or_default().push(value);
     }
-    SubscriptionInput {
+    SubscribeInput {
         message_types: arg_parsers::split_list(types).into_iter().map(str::to_owned).collect(),
         metadata,
-        label: None,
+        ..SubscribeInput::default()
     }
 }
 
@@ -168,7 +175,15 @@ fn show(output: Output, response: &Answer) -> Result<(), Failure> {
             "nobody gets its publications yet: message-hub topics subscribe {name} SERVICE"
         ));
     }
-    output::nested_table(SUBSCRIPTION_TITLES, subscriptions.iter().map(subscription_row).collect())
+    output::nested_table(SUBSCRIPTION_TITLES, subscriptions.iter().map(subscription_row).collect())?;
+
+    for SubscriptionView { service, .. } in subscriptions.iter().filter(|one| one.denied) {
+        output::note(&format!(
+            "an access rule keeps the publications from {service}: message-hub access get {name}"
+        ));
+    }
+    subscriptions.iter().filter_map(backfill::describe).for_each(|line| output::note(&line));
+    Ok(())
 }
 
 fn show_page(output: Output, response: &Answer) -> Result<(), Failure> {

@@ -1,0 +1,91 @@
+//! The timeline of a correlation id: its messages and their copies, and the sagas and transactions that they belong to.
+
+mod sagas;
+mod transactions;
+mod view;
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use hub_core::error::code;
+use hub_core::message::{Filter, Record, Status};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use self::transactions::FoundTransactions;
+use self::view::{TimelineView, entries};
+use super::message::{ListQuery, MAX_LIMIT, label, preview_response, search, visible_to};
+use super::transaction_lookup::SCOPES;
+use crate::extract::{Caller, Params};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
+    OpenApiRouter::new().routes(routes!(get))
+}
+
+/// Show the timeline of a correlation id
+///
+/// Its newest 500 messages and copies, with their sagas and transactions, oldest first. It has what the caller may read one by one:
+/// sagas and transactions need `transactions` or `cluster:admin`. Like a list, it may lag slightly behind writes.
+///
+/// A transaction belongs to it by one of these messages, or by its own `metadata.correlation_id`. One that ended more than a minute
+/// ago is found if it is among the last 1,000, or began at most a minute before one of the messages.
+#[utoipa::path(
+    get,
+    path = "/api/v1/timeline",
+    operation_id = "getTimeline",
+    tag = "messages",
+    params(("correlation_id" = String, Query, description = "The `metadata.correlation_id`, such as an order number.")),
+    responses((status = 200, description = "The timeline, which is empty if nothing has this id.", body = TimelineView)),
+)]
+async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
+    let visible_to = visible_to(&caller)?;
+    let correlation_id = label(&mut params, "correlation_id");
+    params.finish()?;
+    let correlation_id = correlation_id
+        .ok_or_else(|| Problem::new(code::BAD_REQUEST, "in the query: `correlation_id` is missing"))?;
+
+    let filter =
+        Filter { correlation_id: Some(Arc::clone(&correlation_id)), visible_to, ..Filter::default() };
+    let query = ListQuery { filter, after: None, limit: MAX_LIMIT };
+    let mut page = search(&hub, &query, None).await?.page;
+
+    // A message that the caller may not see must not lead to its saga or its transaction.
+    page.items.retain(|record| caller.can_see(&record.message));
+    load_reasons(&hub, &mut page.items).await?;
+
+    let (sagas, found) = if caller.require_any(&SCOPES).is_ok() {
+        let state = hub.view.current();
+        let sagas = sagas::find(&hub, &caller, &state.sagas, &correlation_id, &page.items).await?;
+        (sagas, transactions::find(&hub, &caller, &state, &correlation_id, &page.items).await?)
+    } else {
+        (Vec::new(), FoundTransactions::default())
+    };
+
+    preview_response(&caller, &page.items, |messages| TimelineView {
+        items: entries(messages, &sagas, &found.transactions),
+        more_messages: page.next.is_some(),
+        more_transactions: found.is_cut_short,
+    })
+}
+
+/// Gives each dead letter its last attempt, which has the target's reason.
+async fn load_reasons(hub: &Hub, records: &mut [Record]) -> Result<(), Problem> {
+    let dead = records.iter().filter(|record| record.status == Status::DeadLetter);
+    let ids: Vec<_> = dead.map(|record| record.message.id).collect();
+    if ids.is_empty() {
+        return Ok(());
+    }
+
+    let deadline = hub.deadline();
+    let attempts = hub.store.last_attempts(&ids, deadline);
+    let mut attempts = hub.store_call(deadline, attempts).await.map_err(read_problem)?;
+
+    for record in records {
+        record.attempts.extend(attempts.remove(&record.message.id));
+    }
+    Ok(())
+}

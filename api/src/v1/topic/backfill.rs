@@ -1,0 +1,122 @@
+//! The `since` of a subscription: its fields, its dry run, and the view of its job.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::control::{Refusal, State};
+use hub_core::id::ServiceName;
+use hub_core::job::MAX_PER_SECOND;
+use hub_core::port::SubscriptionId;
+use hub_core::time::Timestamp;
+use hub_core::topic::{BackfillPhase, BackfillRequest, Subscription};
+use hub_types::topic::{BackfillPreview, BackfillView};
+
+use crate::hub::Hub;
+use crate::json::Reader;
+use crate::problem::Problem;
+use crate::v1::control::ChangeRequest;
+use crate::v1::job::{exceeded_history, find_matches};
+
+/// Default rate, in publications a second.
+const DEFAULT_RATE: u32 = 1_000;
+/// By how much a caller's clock may be ahead.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
+
+/// What a request with `since` asks for.
+pub(super) struct BackfillInput {
+    pub(super) request: BackfillRequest,
+    pub(super) is_dry_run: bool,
+}
+
+impl BackfillInput {
+    /// `None` if the body has no valid `since`.
+    pub(super) fn parse(
+        reader: &mut Reader<'_, '_, '_>,
+        change: &ChangeRequest,
+        now: Timestamp,
+    ) -> Option<Self> {
+        let since = reader.text("since").map(|text| text.parse::<Timestamp>());
+        let rate = reader.number("rate_per_second", 1, MAX_PER_SECOND.into());
+        let is_dry_run = reader.typed("dry_run", "true or false").unwrap_or(false);
+
+        let problem = match since {
+            Some(Ok(since)) if since <= now.plus(MAX_CLOCK_SKEW) => {
+                let per_second = rate.and_then(|rate| rate.try_into().ok()).unwrap_or(DEFAULT_RATE);
+                let request = BackfillRequest {
+                    since,
+                    per_second,
+                    by: change.actor(),
+                    reason: change.comment(),
+                    at: now,
+                };
+                return Some(Self { request, is_dry_run });
+            }
+            Some(Ok(_)) => "is in the future: leave it out to get the publications from now on",
+            Some(Err(_)) => "must be a time such as 2026-11-23T08:55:00Z",
+            None if rate.is_some() || is_dry_run => "is required with `rate_per_second` and `dry_run`",
+            None => return None,
+        };
+        reader.invalid("since", problem);
+        None
+    }
+}
+
+/// Counts the publications that the subscriber would get.
+pub(super) async fn preview(
+    hub: &Hub,
+    state: &State,
+    id: &SubscriptionId,
+    subscription: &Arc<Subscription>,
+    request: &BackfillRequest,
+) -> Result<BackfillPreview, Problem> {
+    let SubscriptionId { topic, subscriber } = id;
+    state.topic(topic).ok_or(Refusal::NoTopic)?;
+    state.services.get(subscriber).filter(|service| !service.is_topic()).ok_or(Refusal::NoService)?;
+
+    if state.is_repeated_backfill(id, subscription, request.since) {
+        return Ok(BackfillPreview { is_repeat: true, ..BackfillPreview::default() });
+    }
+
+    let mut subscribed = state.clone();
+    let old = subscribed
+        .subscriptions
+        .entry(topic.clone())
+        .or_default()
+        .insert(subscriber.clone(), Arc::clone(subscription));
+    let matches = find_matches(hub, &subscribed, &request.job_spec(id)).await?;
+
+    Ok(BackfillPreview {
+        matched: matches.count,
+        more: matches.more,
+        skipped: matches.excluded.iter().map(|exclusion| exclusion.count).sum(),
+        in_order: old.is_none(),
+        is_repeat: false,
+    })
+}
+
+/// Where the history begins, if the topic may have had publications since `since` that are deleted.
+pub(super) fn missing_history(
+    hub: &Hub,
+    state: &State,
+    topic: &ServiceName,
+    since: Timestamp,
+) -> Option<Timestamp> {
+    exceeded_history(hub, since.max(state.topic(topic)?.created_at))
+}
+
+/// The last backfill of a subscription, unless its job is forgotten.
+pub(super) fn view(state: &State, topic: &ServiceName, subscriber: &ServiceName) -> Option<BackfillView> {
+    let backfill = state.backfill(topic, subscriber)?;
+    let job = state.jobs.get(backfill.job)?;
+
+    Some(BackfillView {
+        job: job.id.0,
+        since: job.spec.selector.after?,
+        status: job.status().as_str().to_owned(),
+        matched: job.matched,
+        done: job.counts.done,
+        skipped: job.counts.skipped,
+        failed: job.counts.failed,
+        holds_new_copies: backfill.phase != BackfillPhase::Done,
+    })
+}

@@ -1,0 +1,58 @@
+//! What a [backfill](crate::topic::Backfill) needs from the message store.
+
+use std::time::Instant;
+
+use async_trait::async_trait;
+
+use super::StoreError;
+use crate::id::{MessageId, ServiceName};
+
+/// A subscription, as the store knows it from its copies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SubscriptionId {
+    /// The topic.
+    pub topic: ServiceName,
+    /// The subscriber.
+    pub subscriber: ServiceName,
+}
+
+/// A copy with the hold [`Backfill`](crate::message::HoldKind::Backfill).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldCopy {
+    /// Its id.
+    pub id: MessageId,
+    /// Its size in the backlog.
+    pub bytes: u64,
+}
+
+impl HeldCopy {
+    /// Most copies in one release.
+    pub const BATCH_SIZE: u32 = 1_000;
+}
+
+/// The backfills' part of the message store. Its writes need the formats of version 0.4.
+#[async_trait]
+pub trait BackfillStore: Send + Sync + 'static {
+    /// Adds a subscriber to those that a publication was fanned out to, unless it is among them. Changes no other message.
+    async fn record_copy(
+        &self,
+        publication: MessageId,
+        subscriber: &ServiceName,
+        deadline: Instant,
+    ) -> Result<(), StoreError>;
+
+    /// The first `limit` held copies of a subscription, in the order of their writes. Sees every write acknowledged before the
+    /// call.
+    async fn held_copies(
+        &self,
+        subscription: &SubscriptionId,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<Vec<HeldCopy>, StoreError>;
+
+    /// The subscriptions that have held copies; may lag.
+    async fn holding_subscriptions(&self) -> Result<Vec<SubscriptionId>, StoreError>;
+
+    /// Releases the copies that are still held. They join their ordering keys in this order.
+    async fn release_copies(&self, copies: &[HeldCopy], deadline: Instant) -> Result<(), StoreError>;
+}
