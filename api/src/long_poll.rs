@@ -57,7 +57,7 @@ impl<'a> LongPoll<'a> {
         })
     }
 
-    /// Completes when the time is over, the node stops, the token is revoked, or the client has stopped sending.
+    /// Completes when the time is over, the node stops, the token is no longer valid, or the client has stopped sending.
     pub(crate) async fn over(&self) {
         if self.wait.is_zero() {
             return;
@@ -66,7 +66,7 @@ impl<'a> LongPoll<'a> {
         tokio::select! {
             () = tokio::time::sleep_until((self.started + self.wait).into()) => {}
             () = shutdown.cancelled() => {}
-            () = self.caller.revoked(self.hub) => {}
+            () = self.caller.invalidated(self.hub) => {}
             () = self.half_close.wait() => {}
         }
     }

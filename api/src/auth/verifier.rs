@@ -170,15 +170,17 @@ impl Verifier {
         if !is_own && principal.service.is_none() {
             principal.no_service_reason = Some(names.missing_service_hint(&claims));
         }
-        principal.token = Some(TokenInfo {
-            id: claims.get("jti").map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned)),
-            issued_at: claims.get("iat").and_then(Value::as_f64).map(|seconds| seconds as i64),
-            uses_other_key: key.is_other_secret,
-        });
 
         let leeway = LEEWAY.as_millis() as i64;
         let until_ms = seconds_to_ms(registered.exp.ok_or(TokenError::NoExpiry)?).saturating_add(leeway);
         let from_ms = registered.nbf.map_or(i64::MIN, |nbf| seconds_to_ms(nbf).saturating_sub(leeway));
+
+        principal.token = Some(TokenInfo {
+            id: claims.get("jti").map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned)),
+            issued_at: claims.get("iat").and_then(Value::as_f64).map(|seconds| seconds as i64),
+            expires_at: Some(Timestamp::from_millis(until_ms)),
+            uses_other_key: key.is_other_secret,
+        });
         Ok(VerifiedToken { principal: Arc::new(principal), from_ms, until_ms })
     }
 }

@@ -21,7 +21,7 @@ use crate::problem::Problem;
 /// After this time, a node has asked again for the keys of an identity provider that did not answer.
 const JWKS_RETRY_AFTER: Duration = Duration::from_secs(5);
 
-const REVOCATION_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const VALIDITY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A verified caller.
 #[derive(Clone, Debug)]
@@ -67,10 +67,19 @@ impl Caller {
         Ok(Self(principal))
     }
 
-    /// Completes when the token is revoked. It polls: a subscription would wake each waiting call for every change of the state.
-    pub(crate) async fn revoked(&self, hub: &Hub) {
-        while !hub.view.with(|state| state.revocations.covers(&self.0)) {
-            tokio::time::sleep(REVOCATION_POLL_INTERVAL).await;
+    /// Whether the token has neither expired nor been revoked since it was verified.
+    pub(crate) fn is_still_valid(&self, hub: &Hub) -> bool {
+        let expires_at = self.0.token.as_ref().and_then(|token| token.expires_at);
+
+        expires_at.is_none_or(|end| hub.clock.wall() < end)
+            && !hub.view.with(|state| state.revocations.covers(&self.0))
+    }
+
+    /// Completes when the token expires or is revoked. It polls: a subscription would wake each waiting call for every change of
+    /// the state.
+    pub(crate) async fn invalidated(&self, hub: &Hub) {
+        while self.is_still_valid(hub) {
+            tokio::time::sleep(VALIDITY_POLL_INTERVAL).await;
         }
     }
 

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use hub_core::control::State;
-use hub_core::port::{Clock, Consistency};
+use hub_core::port::Consistency;
 use hub_core::time::with_dates;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::{read, set_revision_headers};
 use crate::extract::{Caller, HalfClose, Params};
-use crate::hub::{Hub, StateWatcher, WatchTopic};
+use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
 use crate::sse::accepts_event_stream;
 use crate::wait_slots::WaitSlot;
@@ -89,7 +89,7 @@ pub(crate) async fn watch<W: WatchSource>(
     let last = headers.get(LAST_EVENT_ID).filter(|_| streams).and_then(|value| value.to_str().ok());
     let since = last.and_then(|text| text.parse().ok()).or(query.index);
     let mut watcher = Watcher {
-        view: hub.view.clone(),
+        hub: Arc::clone(hub),
         changes: hub.view.subscribe(),
         shutdown: hub.shutdown().announced(),
         half_close,
@@ -100,7 +100,7 @@ pub(crate) async fn watch<W: WatchSource>(
         _slot: slot,
     };
     if streams {
-        return Ok(stream(watcher, Arc::clone(&hub.clock), hub.clock.instant() + MAX_STREAM_DURATION));
+        return Ok(stream(watcher, hub.clock.instant() + MAX_STREAM_DURATION));
     }
     let wait = Duration::from_secs(query.wait.unwrap_or(DEFAULT_WAIT).into());
     let waited = watcher.next(hub.clock.instant() + wait).await;
@@ -118,7 +118,7 @@ fn is_plausible_index(since: u64, hub: &Hub, consistency: Consistency) -> bool {
 
 /// A waiting client. Its slot is freed when this is dropped, for example when the client disconnects.
 struct Watcher<W> {
-    view: StateWatcher,
+    hub: Arc<Hub>,
     changes: watch::Receiver<State>,
     shutdown: CancellationToken,
     half_close: HalfClose,
@@ -145,8 +145,8 @@ impl<W: WatchSource> Watcher<W> {
         let mut immediate = true;
         loop {
             self.changes.mark_unchanged();
-            let (state, at) = self.view.current_with_index(W::TOPIC);
-            if state.revocations.covers(&self.caller.0) {
+            let (state, at) = self.hub.view.current_with_index(W::TOPIC);
+            if !self.caller.is_still_valid(&self.hub) {
                 return WaitOutcome { state, changed: false, immediate };
             }
 
@@ -169,26 +169,27 @@ impl<W: WatchSource> Watcher<W> {
                 changed = self.changes.changed() => changed.is_err(),
                 () = over => true,
                 () = self.shutdown.cancelled() => true,
+                () = self.caller.invalidated(&self.hub) => true,
                 () = self.half_close.wait() => true,
             };
             if ended {
-                return WaitOutcome { state: self.view.current(), changed: false, immediate };
+                return WaitOutcome { state: self.hub.view.current(), changed: false, immediate };
             }
         }
     }
 }
 
-fn stream<W: WatchSource>(watcher: Watcher<W>, clock: Arc<dyn Clock>, until: Instant) -> Response {
-    let events = futures::stream::unfold((watcher, clock), move |(mut watcher, clock)| async move {
+fn stream<W: WatchSource>(watcher: Watcher<W>, until: Instant) -> Response {
+    let events = futures::stream::unfold(watcher, move |mut watcher| async move {
         let waited = watcher.next(until).await;
         if !waited.changed {
             return None;
         }
         let id = waited.state.revision.to_string();
         // The layer that gives answers true dates ends before the first event is written.
-        let event = with_dates(clock.moment(), || watcher.source.event(&waited.state));
+        let event = with_dates(watcher.hub.clock.moment(), || watcher.source.event(&waited.state));
         let event = event.map_err(|error| tracing::error!(%error, "an event cannot be written")).ok()?;
-        Some((Ok::<_, Infallible>(event.id(id)), (watcher, clock)))
+        Some((Ok::<_, Infallible>(event.id(id)), watcher))
     });
     let mut response =
         Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL)).into_response();

@@ -1,5 +1,6 @@
 //! Revoking tokens.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -68,8 +69,7 @@ async fn a_revocation_that_would_match_nothing_is_refused() {
     }
 }
 
-#[tokio::test]
-async fn a_revocation_ends_waiting_calls_and_streams() {
+async fn waiting_calls_and_streams_end_after(invalidate: impl AsyncFnOnce(&Harness)) {
     let harness = Harness::with_all_modes(|_| {}).await;
     let transaction =
         harness.call_as("printer", Call::post("/api/v1/transactions")).await.json()["id"].take();
@@ -81,11 +81,27 @@ async fn a_revocation_ends_waiting_calls_and_streams() {
     let mut waiting = calls.map(|call| Box::pin(harness.call_as("printer", call)));
     assert!(waiting.iter_mut().all(|call| call.now_or_never().is_none()));
 
-    harness.revoke(&json!({"subject": "printer"})).await.expect(201);
+    invalidate(&harness).await;
 
     for call in waiting {
         tokio::time::timeout(Duration::from_secs(20), call).await.unwrap().expect(200);
     }
+}
+
+#[tokio::test]
+async fn a_revocation_ends_waiting_calls_and_streams() {
+    waiting_calls_and_streams_end_after(async |harness| {
+        harness.revoke(&json!({"subject": "printer"})).await.expect(201);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_expiry_of_a_token_ends_waiting_calls_and_streams() {
+    waiting_calls_and_streams_end_after(async |harness| {
+        harness.fakes.clock.0.fetch_add(86_400_000, Ordering::SeqCst);
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -92,6 +92,8 @@ pub struct TokenInfo {
     pub id: Option<String>,
     /// Its `iat`, in whole seconds.
     pub issued_at: Option<i64>,
+    /// From when on it is refused.
+    pub expires_at: Option<Timestamp>,
     /// Whether it is signed with `OTHER_SECRET_KEY`.
     pub uses_other_key: bool,
 }

@@ -105,7 +105,7 @@ mod tests {
         let caller = Principal {
             subject: "0oa1@clients".to_owned(),
             service: Some("shop".parse().unwrap()),
-            token: Some(TokenInfo { id: id.map(str::to_owned), issued_at, uses_other_key: false }),
+            token: Some(TokenInfo { id: id.map(str::to_owned), issued_at, ..TokenInfo::default() }),
             ..Principal::default()
         };
 

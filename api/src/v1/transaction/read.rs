@@ -110,7 +110,7 @@ pub(super) async fn outcome(
         tokio::select! {
             newest = wait(&hub, &found.transaction, WaitUntil::Decided, until) => found.transaction = newest,
             () = shutdown.cancelled() => {}
-            () = caller.revoked(&hub) => {}
+            () = caller.invalidated(&hub) => {}
             () = half_close.wait() => {}
         }
     }
