@@ -36,6 +36,13 @@ impl Row {
     }
 }
 
+/// Whether the cluster was restored, and waits for `cluster resume`; `false` if the token may not read that.
+pub(crate) async fn is_restored(client: &Client) -> bool {
+    let response = client.send(Call::get("/api/v1/cluster")).await;
+    response
+        .is_ok_and(|response| response.json().is_ok_and(|cluster: ClusterView| cluster.standstill.is_some()))
+}
+
 pub(super) async fn run(client: &Client, output: Output) -> Result<(), Failure> {
     let first: ClusterView = client.send(Call::get("/api/v1/cluster")).await?.json()?;
     let views = fetch_views(client, &first).await;

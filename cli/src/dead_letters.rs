@@ -154,7 +154,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             if response.json::<Value>()?["complete"] == false {
                 output::note("only the newest 10,000 dead letters are counted");
             }
-            output.page(&response.body, GROUPS)
+            output.page(&response.body, GROUPS)?;
+
+            if output.is_table() && response.json::<Value>()?["items"][0].is_object() {
+                output::note(
+                    "to replay or discard one row, pass its values as --service, --type, --dead-reason, --exact-error and \
+                     --target-reason; `none` for an empty one",
+                );
+            }
+            Ok(())
         }
         Command::Show { id } => {
             let response = client.send(Call::get(format!("/api/v1/dead-letters/{id}"))).await?;

@@ -4,8 +4,8 @@ use clap::Subcommand;
 use hub_core::id::{BranchId, ServiceName};
 use hub_core::transaction::TransactionId;
 use message_hub_client::{
-    Answer, Call, Client, ClusterView, Error, NewParticipant, NewTransaction, Problem, TRANSACTIONS as BASE,
-    push_query, segment,
+    Answer, Call, Client, Error, NewParticipant, NewTransaction, Problem, TRANSACTIONS as BASE, push_query,
+    segment,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use super::args::ClientArgs;
 use super::messages::PageArgs;
 use super::output::{self, Column};
 use super::watch::ListWatch;
-use super::{Failure, Output, note, time_args, unregistered};
+use super::{Failure, Output, cluster_status, note, time_args, unregistered};
 
 /// Begin, end and show distributed transactions.
 #[derive(Debug, clap::Args)]
@@ -278,7 +278,8 @@ async fn show_list(
     unregistered::check_filter(client, response, filter.participant.as_ref()).await;
     let list = output::parse(&response.body)?;
     if let Some(by) = list.pointer("/pause/by").and_then(Value::as_str) {
-        let first = if is_restored(client).await { "message-hub cluster resume, then " } else { "" };
+        let first =
+            if cluster_status::is_restored(client).await { "message-hub cluster resume, then " } else { "" };
         let (who, step) = match by {
             // The hub then asks the participants for decisions that were lost.
             "recovery" | "restore" => (format!("a {by}"), "start their participants, then run"),
@@ -289,14 +290,6 @@ async fn show_list(
         ));
     }
     Ok(())
-}
-
-/// Whether the cluster was restored and not resumed yet: until then, it refuses to resume transactions. If the token may not read
-/// this, the refusal says it.
-async fn is_restored(client: &Client) -> bool {
-    let response = client.send(Call::get("/api/v1/cluster")).await;
-    response
-        .is_ok_and(|response| response.json().is_ok_and(|cluster: ClusterView| cluster.standstill.is_some()))
 }
 
 fn show_transaction(output: Output, response: &Answer) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use crate::{completers, time_args};
 pub(crate) struct JobFilter {
     /// Only those for this service.
     #[arg(long, visible_alias = "target", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
-    pub(super) service: Option<ServiceName>,
+    pub(crate) service: Option<ServiceName>,
     /// Only those from this service.
     #[arg(long, value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     sender: Option<ServiceName>,

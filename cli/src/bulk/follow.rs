@@ -10,7 +10,7 @@ use super::JobKind;
 use super::jobs::ITEM;
 use crate::output::{self, Output};
 use crate::watch::{Outage, is_transient};
-use crate::{Exit, Failure};
+use crate::{Exit, Failure, cluster_status};
 
 /// How often the job is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,6 +68,12 @@ impl Job {
         if self.status == "finished" {
             return format!("job {id} had already finished. To see its result: {command} {id}");
         }
+        if self.action == "backfill" {
+            return format!(
+                "job {id} stops: the subscriber gets no more of the past, and new publications no longer wait for it. To see how \
+                 far it got: {command} {id}"
+            );
+        }
         format!(
             "job {id} stops, and leaves the remaining messages unchanged. To see how far it got: {command} {id}"
         )
@@ -96,6 +102,10 @@ pub(super) async fn follow(
     let job: Job = first.json()?;
     let id = job.id;
     output::note(&format!("following job {id}"));
+    if job.action != "erase" && !job.has_ended() && cluster_status::is_restored(client).await {
+        output::note("the cluster was restored, so the job waits for: message-hub cluster resume");
+    }
+
     let bar = progress_bar()?;
     let ended = tokio::select! {
         ended = poll_until_ended(client, kind, first, &bar) => Some(ended?),

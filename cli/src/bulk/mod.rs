@@ -119,6 +119,7 @@ const NEWEST: &[Column] = &[
     ("STATUS", "/status"),
     ("CREATED", "/created_at"),
     ("ERROR", "/error_message"),
+    ("TARGET'S REASON", "/target_reason"),
 ];
 
 /// Runs a job on all matching messages, after confirmation.
@@ -200,8 +201,9 @@ fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result
     let what = preview.count(kind);
     let rate = request.rate();
     output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action));
-    for MessageView { id, target_service, message_type, error_message, .. } in &preview.newest {
-        let error = error_message.as_deref().unwrap_or_default();
+    for MessageView { id, target_service, message_type, error_message, target_reason, .. } in &preview.newest
+    {
+        let error = target_reason.as_deref().or(error_message.as_deref()).unwrap_or_default();
         output::note(&one_line(&format!("{id}  {target_service}  {message_type}  {error}")));
     }
     if !std::io::stdin().is_terminal() {

@@ -1,6 +1,6 @@
 //! `messages resend`: sends messages that have ended again, as new ones.
 
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, ServiceName};
 use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, ResendError, ResendKind};
 
 use super::show_accepted;
@@ -38,6 +38,10 @@ pub(super) struct Resend {
 impl Resend {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
         let Some(id) = self.id else {
+            if let Some(name) = &self.choice.service {
+                note_if_topic(client, name).await;
+            }
+
             let extra_filter = ("status", self.status.as_deref());
             let filter = &self.choice;
             let options = &self.options;
@@ -75,6 +79,15 @@ impl Resend {
             }
             Err(error) => Err(unregistered::send_failure(client, &message.target_service, error).await),
         }
+    }
+}
+
+async fn note_if_topic(client: &Client, name: &ServiceName) {
+    if client.send(Call::get(format!("/api/v1/topics/{name}"))).await.is_ok() {
+        output::note(&format!(
+            "all subscribers of {name} get these again. For one that lacks them: message-hub topics subscribe {name} SERVICE \
+             --since 24h"
+        ));
     }
 }
 

@@ -58,17 +58,26 @@ pub(super) async fn report(
     is_new: bool,
 ) -> Result<(), Failure> {
     if let Some(since) = subscription.history_since {
-        output::note(&format!("warning: the history begins at {since}; earlier publications are deleted"));
+        output::note(&format!(
+            "the stored history begins at {since}; if the topic had earlier publications, they are deleted"
+        ));
     }
     if let Some(preview) = &subscription.preview {
         describe_preview(preview).iter().for_each(|line| output::note(line));
+        if preview.matched == 0 && !preview.is_repeat {
+            output::note(&dead_letter_hint(name));
+        }
     }
     let Some(backfill) = subscription.backfill else { return Ok(()) };
 
     let job = backfill.job;
     if has_ended(&backfill) && !is_new {
-        output::note(&format!("{}. To run it again, give an earlier --since", summary(&backfill)));
-        return Ok(());
+        output::note(&format!(
+            "nothing starts, because the last backfill reaches as far back: {}",
+            summary(&backfill)
+        ));
+        output::note("to start another one, give an earlier --since");
+        return require_complete(&backfill);
     }
     if !backfill.holds_new_copies && !is_new {
         output::note(AT_THE_END);
@@ -83,10 +92,26 @@ pub(super) async fn report(
     bar.finish_and_clear();
 
     let Some(backfill) = ended else {
-        output::note(&format!("job {job} goes on. To stop it: message-hub messages jobs {job} --stop"));
+        output::note(&format!(
+            "job {job} goes on. To stop it, which leaves a gap: message-hub messages jobs {job} --stop"
+        ));
         return Ok(());
     };
     output::note(&summary(&backfill));
+    if backfill.matched == Some(0) {
+        output::note(&dead_letter_hint(name));
+    }
+    require_complete(&backfill)
+}
+
+fn dead_letter_hint(name: &SubscriptionName) -> String {
+    format!(
+        "a copy that became a dead letter is not made again: message-hub dead-letters groups --service {}",
+        name.service
+    )
+}
+
+fn require_complete(backfill: &BackfillView) -> Result<(), Failure> {
     if backfill.status == "finished" && backfill.failed == 0 {
         Ok(())
     } else {
@@ -148,7 +173,8 @@ fn describe_preview(preview: &BackfillPreview) -> Vec<String> {
     }
 
     let order = if preview.in_order {
-        "each ordering key arrives in order, the past before the present"
+        "in each ordering key, these arrive in order and before new publications; but after what the service has had under an \
+         earlier subscription"
     } else {
         AT_THE_END
     };

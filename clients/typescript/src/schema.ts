@@ -247,7 +247,10 @@ export interface components {
     };
     /** @description What a backfill would do now. */
     BackfillPreview: {
-      /** @description True for a new subscription: each ordering key arrives in order. An existing one gets what it lacks at the end of each key. */
+      /**
+       * @description True for a new subscription: in each ordering key, these arrive before new publications. An existing one gets them at the
+       *     end of each key.
+       */
       in_order: boolean;
       /** @description True if it would start nothing, because the last backfill reaches as far back. */
       is_repeat: boolean;
@@ -3958,7 +3961,7 @@ export interface components {
       denied?: boolean;
       /**
        * Format: date-time
-       * @description Set if the request's `since` reaches further back than the history. Publications before this time are deleted.
+       * @description Set if the request's `since` reaches further back than the history. Any publications before this time are deleted.
        */
       history_since?: string | null;
       /** @description Names the manifest that manages it. */

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
 use super::services::{check_formats, invalid};
-use super::{Formats, Refusal, State};
+use super::{Formats, Refusal, State, backfills};
 use crate::access::{AccessRule, Denial, Revocation, RevocationKey, check_rule};
 use crate::error::FieldError;
 use crate::id::ServiceName;
@@ -89,7 +89,10 @@ fn put_rule(state: &mut State, name: &ServiceName, rule: &AccessRule) -> Result<
     }
 
     let label = rule.label.clone().or_else(|| old?.label.clone());
-    Ok(rules.insert(name.clone(), Arc::new(AccessRule { label, ..rule.clone() })).is_none())
+    let is_new = rules.insert(name.clone(), Arc::new(AccessRule { label, ..rule.clone() })).is_none();
+
+    backfills::forget_reach_of_denied(state, name);
+    Ok(is_new)
 }
 
 fn revoke(state: &mut State, new: &Revocation) -> Result<bool, FieldError> {

@@ -102,6 +102,22 @@ pub(super) fn forget_reach(state: &mut State, topic: &ServiceName, service: &Ser
     }
 }
 
+/// The same for the subscribers to which the topic's rule now denies copies.
+pub(super) fn forget_reach_of_denied(state: &mut State, topic: &ServiceName) {
+    for service in state.backfills.get(topic).cloned().unwrap_or_default().keys() {
+        if state.access.withholds_copies(service, topic) {
+            forget_reach(state, topic, service);
+        }
+    }
+}
+
+/// The same for all subscriptions of a service that accepts other types now.
+pub(super) fn forget_reach_of_service(state: &mut State, service: &ServiceName) {
+    for topic in state.backfills.clone().keys() {
+        forget_reach(state, topic, service);
+    }
+}
+
 /// Stops the backfill of a subscription that has ended. Its held copies are still released.
 pub(super) fn abandon(state: &mut State, topic: &ServiceName, service: &ServiceName) {
     if let Some(backfill) = state.backfill(topic, service) {

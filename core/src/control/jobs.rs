@@ -5,7 +5,7 @@ use super::services::{check_formats, invalid};
 use super::{Formats, JobCommand, Refusal, State};
 use crate::breaker::is_valid_comment;
 use crate::error::FieldError;
-use crate::job::Job;
+use crate::job::{Action, Job};
 
 /// Performs any job command.
 pub(super) fn apply(state: &mut State, command: &JobCommand) -> Result<CachedReply, Refusal> {
@@ -31,10 +31,16 @@ pub(super) fn apply(state: &mut State, command: &JobCommand) -> Result<CachedRep
     }
 }
 
-/// A restored cluster does not continue the jobs of the old one, which may have finished them.
-pub(super) fn stop_all(state: &mut State) {
+/// A restored cluster does not continue the jobs of the old one, which may have finished them. But a backfill starts again: it
+/// copies only what the restored store lacks, and a stop would let the held copies pass the earlier ones.
+pub(super) fn mark_restored(state: &mut State) {
     let running: Vec<_> = state.jobs.running().cloned().collect();
     for job in running {
+        if job.spec.action == Action::Backfill && job.stopped_by.is_none() {
+            state.jobs.put(Job::new(job.id, job.spec.clone()));
+            continue;
+        }
+
         let at = state.clock;
         state.jobs.stop(job.id, &"restore".into(), at);
         // The rest of its current page is dropped.

@@ -57,7 +57,7 @@ impl Machine {
         state.restore_hold = Some(RestoreHold { backup_at: restore.backup_at });
         // The new disk may be smaller, and the backup may have been restored for the sake of its history.
         state.limits_history_by_default = false;
-        jobs::stop_all(state);
+        jobs::mark_restored(state);
         state.sagas.mark_restored(state.clock);
         if state.transactions.open() > 0 {
             let since = state.clock;

@@ -7,8 +7,8 @@ use imbl::OrdMap;
 
 use super::requests::CachedReply;
 use super::{
-    ExpiredInstance, Formats, HealthChange, Refusal, Registration, State, breakers, decisions, pauses,
-    recovery, topics,
+    ExpiredInstance, Formats, HealthChange, Refusal, Registration, State, backfills, breakers, decisions,
+    pauses, recovery, topics,
 };
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
@@ -109,6 +109,9 @@ pub(super) fn register(
         if !new.is_pushed() {
             new.instances.clear();
             state.breakers.remove(name);
+        }
+        if new.message_types != old.message_types {
+            backfills::forget_reach_of_service(state, name);
         }
         put(state, index, &old, new);
         recovery::recover(state, name);

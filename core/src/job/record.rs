@@ -10,6 +10,9 @@ use crate::id::{MessageId, ServiceName};
 use crate::message::Record;
 use crate::time::Timestamp;
 
+/// What an ended job shows instead of the target's reason in its filter.
+const FORGOTTEN_REASON: &str = "(not kept)";
+
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
@@ -244,8 +247,14 @@ impl Job {
         self.ended_at = Some(at);
         self.waits_for = None;
         self.deferred.clear();
+
+        // A target may quote the content, and no erasure reaches a job.
+        if self.spec.selector.target_reason.as_ref().is_some_and(|reason| !reason.is_empty()) {
+            self.spec.selector.target_reason = Some(FORGOTTEN_REASON.into());
+        }
+
         if self.stopped_by.is_none() {
-            // The rest had changed or ended before the job got to them. A publication can only have been deleted.
+            // The rest had changed or ended before the job got to them. For a backfill, that leaves a gap.
             let rest = self.remaining().unwrap_or_default();
             let count = if self.spec.action == Action::Backfill {
                 &mut self.counts.failed
@@ -348,6 +357,17 @@ pub(super) mod tests {
         assert!(!job.apply_progress(&next), "a repeat after a lost answer");
         assert_eq!(job, before);
         assert_eq!((job.counts.done, job.remaining(), job.status()), (2, Some(3), Status::Running));
+    }
+
+    #[test]
+    fn an_ended_job_forgets_what_the_target_has_said() {
+        let mut spec = order(Action::Discard);
+        spec.selector.target_reason = Some("ada@example.com is blocked".into());
+        let mut job = Job::new(JobId(1), spec);
+
+        job.stop(&"ops".into(), Timestamp::EPOCH);
+
+        assert_eq!(job.spec.selector.target_reason.as_deref(), Some(FORGOTTEN_REASON));
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl BackfillRequest {
 pub struct Backfill {
     /// Its job, which may be forgotten.
     pub job: JobId,
-    /// How far back it reaches; `None` once the subscription has other filters, or has ended.
+    /// How far back it reaches; `None` once the subscriber may lack publications of that time, or has left.
     pub since: Option<Timestamp>,
     /// What happens to new copies with an ordering key.
     pub phase: BackfillPhase,

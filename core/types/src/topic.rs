@@ -93,7 +93,8 @@ pub struct BackfillPreview {
     pub more: bool,
     /// How many others it would skip, because they have expired or are erased.
     pub skipped: u64,
-    /// True for a new subscription: each ordering key arrives in order. An existing one gets what it lacks at the end of each key.
+    /// True for a new subscription: in each ordering key, these arrive before new publications. An existing one gets them at the
+    /// end of each key.
     pub in_order: bool,
     /// True if it would start nothing, because the last backfill reaches as far back.
     pub is_repeat: bool,
@@ -122,7 +123,7 @@ pub struct SubscriptionView {
     /// The result of a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview: Option<BackfillPreview>,
-    /// Set if the request's `since` reaches further back than the history. Publications before this time are deleted.
+    /// Set if the request's `since` reaches further back than the history. Any publications before this time are deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, format = DateTime))]
     pub history_since: Option<Timestamp>,

@@ -36,8 +36,16 @@ pub(crate) struct Matches {
 }
 
 pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<Response, Problem> {
-    let Matches { count, more, excluded, newest, sagas } =
+    let Matches { count, more, excluded, mut newest, sagas } =
         find_matches(hub, &hub.view.current(), spec).await?;
+
+    // For the target's reasons.
+    if spec.action.is_for_dead_letters() {
+        let deadline = hub.deadline();
+        hub.store_call(deadline, hub.store.load_last_attempts(&mut newest, deadline))
+            .await
+            .map_err(read_problem)?;
+    }
 
     let now = spec.started_at.plus(Duration::from_millis(1));
     let after = spec.selector.after.filter(|_| spec.action == Action::Resend);

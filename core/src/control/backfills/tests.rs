@@ -1,8 +1,9 @@
 //! The life of a backfill in the control state.
 
 use super::*;
+use crate::access::AccessRule;
 use crate::control::test_log::{apply_checked, upgraded};
-use crate::control::{Command, JobCommand, Machine, Registration, Reply, TopicCommand};
+use crate::control::{AccessCommand, Command, JobCommand, Machine, Registration, Reply, TopicCommand, jobs};
 use crate::job::MAX_RUNNING;
 use crate::registry::DeliveryMode;
 
@@ -103,6 +104,46 @@ fn a_repeat_starts_nothing_even_after_a_stop() {
     subscribe_since(&mut machine, "stock", 200, &[]);
 
     assert_eq!(machine.state().jobs.all().len(), 1);
+}
+
+#[test]
+fn a_repeat_starts_a_job_after_a_rule_has_denied_the_subscriber() {
+    let mut machine = cluster();
+    subscribe_since(&mut machine, "stock", 100, &[]);
+
+    let rule = Arc::new(AccessRule { subscribers: Some(Vec::new()), ..AccessRule::default() });
+    apply_checked(&mut machine, Command::Access(AccessCommand::PutRule { name: name("orders"), rule }));
+    apply_checked(&mut machine, Command::Access(AccessCommand::DeleteRule { name: name("orders") }));
+    subscribe_since(&mut machine, "stock", 200, &[]);
+
+    assert!(machine.state().jobs.is_running(JobId(2)));
+}
+
+#[test]
+fn a_repeat_starts_a_job_only_after_a_registration_with_other_types() {
+    let mut machine = cluster();
+    subscribe_since(&mut machine, "stock", 100, &[]);
+    let mut registration =
+        Registration::new(name("stock"), DeliveryMode::Pull, Registration::named("stock").fresh_secret);
+
+    for (types, jobs) in [(vec![], 1), (vec!["order.placed".into()], 2)] {
+        registration.message_types = types;
+        apply_checked(&mut machine, Command::Register(Box::new(registration.clone())));
+        subscribe_since(&mut machine, "stock", 100, &[]);
+
+        assert_eq!(machine.state().jobs.all().len(), jobs);
+    }
+}
+
+#[test]
+fn a_restore_does_not_stop_a_backfill() {
+    let mut machine = cluster();
+    subscribe_since(&mut machine, "stock", 100, &[]);
+    let mut state = machine.state().clone();
+
+    jobs::mark_restored(&mut state);
+
+    assert!(state.jobs.is_running(JobId(1)) && state.holds_copies(&name("orders"), &name("stock")));
 }
 
 #[test]

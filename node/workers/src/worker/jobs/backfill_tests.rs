@@ -7,7 +7,7 @@ use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::job::{Job, JobCounts, JobId};
 use hub_core::message::{HoldKind, NewMessage};
-use hub_core::port::{ConsumerQueue, Take};
+use hub_core::port::{ConsumerQueue, Erasure, Take};
 use hub_core::registry::DeliveryMode;
 use hub_core::time::Timestamp;
 use hub_core::topic::{BackfillRequest, Publication, Subscription};
@@ -258,6 +258,25 @@ async fn a_backfill_counts_what_has_expired_apart_from_what_retention_has_delete
         assert_eq!(swept.unwrap().pruned, 6);
 
         assert_eq!(hub.job_ends(1).await, JobCounts { done: 3, skipped: 1, failed: 2 });
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_backfill_skips_what_is_erased_while_it_runs() {
+    with_hub(SMALL, async |hub| {
+        let events: Vec<_> = (0..6).map(|number| hub.event(number)).collect();
+        let messages = events[4..].iter().map(|event| event.id).collect();
+        hub.publish(events).await;
+
+        hub.subscribe_since("new", Timestamp::EPOCH);
+        hub.job_waits().await;
+        hub.embedded.clock.advance(Duration::from_secs(1));
+        let erasure = Erasure { messages, saga: None, at: hub.embedded.clock.now() };
+        hub.embedded.store.erase(erasure, hub.embedded.deadline()).await.unwrap();
+
+        assert_eq!(hub.receive_until("new", 3).await, [0, 1, 2, 3]);
+        assert_eq!(hub.job_ends(1).await, JobCounts { done: 4, skipped: 2, failed: 0 });
     })
     .await;
 }

@@ -178,12 +178,14 @@ impl PageRunner<'_> {
         }
 
         let now = ports.clock.now();
+        if record.message.erased_at().is_some() || Exclusion::find(&self.job.spec, &record, now).is_some() {
+            return Ok(ItemOutcome::Skipped);
+        }
+
         let max_age = *ports.max_age.get();
         let copy =
             Publication::new(&record.message, &ports.state.borrow()).backfill_copy(subscriber, now, max_age);
-        let Some(copy) = copy.filter(|_| Exclusion::find(&self.job.spec, &record, now).is_none()) else {
-            return Ok(ItemOutcome::Skipped);
-        };
+        let Some(copy) = copy else { return Ok(ItemOutcome::Failed) };
 
         // The page has reserved room in the backlog.
         match ports.stats.accept(&*ports.store, vec![copy], AcceptMode::Always, self.deadline).await?.pop() {
