@@ -19,6 +19,7 @@ from owner import owner_label
 
 ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "deploy/helm/message-hub"
+NOTICES = "THIRD-PARTY-NOTICES.txt"
 KEY = "a secret key that is long enough for a test"
 SCOPES = "cluster:admin,services:register,services:read,messages:send,messages:read"
 # What a container gets that may do nothing but run the program.
@@ -90,11 +91,8 @@ def documented(heading: str, page: str = "install") -> list[str]:
 
 def released_chart(folder: Path) -> Path:
     """Unpacks `deploy` of the last release into a folder; returns the chart in it."""
-    (commit,) = re.findall(r"^commit=(\w+)", (ROOT / ".ci/released").read_text(), re.M)
-
     folder.mkdir(exist_ok=True)
-    run("git", "archive", "--output", folder / "released.tar", commit, "deploy")
-    run("tar", "-xf", "released.tar", cwd=folder)
+    run("bash", "-o", "pipefail", "-c", 'bash .ci/released source deploy | tar -x -C "$0"', folder)
     return folder / CHART.relative_to(ROOT)
 
 
