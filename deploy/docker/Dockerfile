@@ -2,23 +2,34 @@
 #   docker build -t message-hub .
 # With a program that you have already built, the context may be any folder that holds it:
 #   docker build -f deploy/docker/Dockerfile -t message-hub --build-arg BINARY=message-hub target/dist
+# LICENSE and THIRD-PARTY-NOTICES.txt are then taken from that folder, if it has them, as the unpacked tarball does.
 ARG BASE=debian:trixie-slim
 ARG RUST=rust:1.95-trixie
 ARG BINARY=""
 
 FROM ${RUST} AS program
+RUN command -v python3 || { apt-get update -qq && apt-get install -y -qq --no-install-recommends python3; }
 WORKDIR /source
 COPY . .
 # The caches do not become part of the image, so the program is copied out of them.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --profile dist --locked && cp target/dist/message-hub /message-hub
+    mkdir /files \
+ && python3 deploy/packages/notices.py >/files/THIRD-PARTY-NOTICES.txt \
+ && cargo build --profile dist --locked \
+ && cp target/dist/message-hub LICENSE /files
 
 FROM ${BASE} AS program-given
 ARG BINARY
-COPY ${BINARY} /message-hub
+COPY ${BINARY} /files/message-hub
+# Unlike a name, a pattern may match nothing.
+COPY LICENS[E] THIRD-PARTY-NOTICES.tx[t] /files/
 
 # `program`, or `program-given` if BINARY names one.
 FROM program${BINARY:+-given} AS chosen
+
+# Only the files, for `docker build --target files --output FOLDER`.
+FROM scratch AS files
+COPY --from=chosen /files /
 
 FROM ${BASE}
 ARG VERSION=0.4.0
@@ -29,8 +40,9 @@ LABEL org.opencontainers.image.title="Message Hub" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
 # A new volume takes the owner of this folder. Any other user works, too, if it may write to the volume.
-RUN install -d -m 700 -o 65532 -g 65532 /data
-COPY --from=chosen --chmod=755 /message-hub /usr/local/bin/message-hub
+RUN install -d -m 700 -o 65532 -g 65532 /data && install -d /usr/share/doc/message-hub
+COPY --from=files --chmod=755 /message-hub /usr/local/bin/message-hub
+COPY --from=files --chmod=644 /LICENS[E] /THIRD-PARTY-NOTICES.tx[t] /usr/share/doc/message-hub/
 ENV MESSAGE_HUB_NODE__DATA=/data \
     MESSAGE_HUB_REST__LISTEN=0.0.0.0:8200
 USER 65532:65532

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support import ROOT, run
+from support import NOTICES, ROOT, run
 
 
 @pytest.fixture(scope="session")
@@ -19,6 +19,12 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("program") / "message-hub"
     run("strip", "-o", path, os.environ["MESSAGE_HUB_BIN"])
     return path
+
+
+@pytest.fixture(scope="session")
+def notices() -> str:
+    """The third-party notices of the program."""
+    return run(ROOT / "deploy/packages/notices.py")
 
 
 @pytest.fixture(scope="session")
@@ -33,7 +39,8 @@ def image(program: Path, base: str, tmp_path_factory: pytest.TempPathFactory) ->
     """The image, built from the ready program and the files in the repository's root; removed at the end."""
     name = f"message-hub-test:{uuid.uuid4().hex[:12]}"
     root = tmp_path_factory.mktemp("root")
-    run("cp", "--archive", "--parents", "Dockerfile", ".dockerignore", "deploy/docker", root)
+    run("cp", "--archive", "--parents", "Dockerfile", ".dockerignore", "LICENSE", "deploy/docker", root)
+    (root / NOTICES).write_text("The notices.\n")
     (root / "message-hub").hardlink_to(program)
     given = ["--build-arg", f"BASE={base}", "--build-arg", "BINARY=message-hub"]
     run("docker", "build", "-q", "-t", name, *given, ".", cwd=root)

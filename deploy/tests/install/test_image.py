@@ -10,6 +10,7 @@ import urllib.request
 from support import (
     CONFINED,
     KEY,
+    NOTICES,
     ROOT,
     address,
     await_true,
@@ -127,6 +128,11 @@ def test_it_says_what_it_is(image: str) -> None:
     assert re.search(
         rf"^ARG RUST=rust:{re.escape(rust)}-", (ROOT / "deploy/docker/Dockerfile").read_text(), re.M
     )
+
+
+def test_its_user_can_read_the_licences(image: str) -> None:
+    read = ("--entrypoint", "cat", "--workdir", "/usr/share/doc/message-hub", image)
+    assert in_container(*read, "LICENSE", NOTICES) == (ROOT / "LICENSE").read_text() + "The notices.\n"
 
 
 def test_a_node_without_a_key_says_what_to_do(image: str) -> None:

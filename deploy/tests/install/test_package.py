@@ -10,16 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from support import KEY, ROOT, SCOPES, documented, hub, in_container, run
+from support import KEY, NOTICES, ROOT, SCOPES, documented, hub, in_container, run
 
 MACHINE = Path(__file__).parent / "machine"
 
 
 @pytest.fixture
-def packages(program: Path, tmp_path: Path) -> Path:
+def packages(program: Path, notices: str, tmp_path: Path) -> Path:
     """A folder with the package in two revisions, 1.deb and 2.deb, made of the ready program."""
     (tmp_path / "target/dist").mkdir(parents=True)
     shutil.copy(program, tmp_path / "target/dist")
+    (tmp_path / "target/dist" / NOTICES).write_text(notices)
     (tmp_path / "packages").mkdir()
     options = (
         "-p",
@@ -38,6 +39,8 @@ def packages(program: Path, tmp_path: Path) -> Path:
 
 
 def test_its_life_on_a_machine(packages: Path, base: str) -> None:
+    assert f"usr/share/doc/message-hub/{NOTICES}" in run("dpkg-deb", "--contents", packages / "1.deb")
+
     _, start, token = documented("Debian package")
     commands = [
         'set -x; sudo() { "$@"; }',
