@@ -1,0 +1,75 @@
+"""The scripts in .ci, where the history or a step fails them."""
+
+from __future__ import annotations
+
+import lzma
+import re
+from pathlib import Path
+
+import pytest
+
+from checkout import Checkout
+from support import ROOT
+
+(COMMIT,) = re.findall(r"^commit=(\w+)", (ROOT / ".ci/released").read_text(), re.M)
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Checkout:
+    """Without history, as from a ZIP file."""
+    checkout = Checkout(tmp_path, "Cargo.toml", ".ci/kind", ".ci/parts", ".ci/released", ".ci/test")
+    checkout.stand_in(
+        "cargo", """if [ "$1" = metadata ]; then echo '{"target_directory":"'$PWD'/target"}'; fi"""
+    )
+    for program in ("cargo-nextest", "cc", "tinyproxy", "deploy/servers"):
+        checkout.stand_in(program)
+    return checkout
+
+
+def has_run_the_tests(checkout: Checkout) -> bool:
+    return any(call.startswith("nextest run") for call in checkout.calls("cargo"))
+
+
+def test_without_history_the_other_tests_run(checkout: Checkout) -> None:
+    assert "work in a full 'git clone'" in checkout.sh("bash .ci/test 2>&1")
+    assert has_run_the_tests(checkout)
+
+
+def test_a_release_that_fails_otherwise_ends_the_run(checkout: Checkout) -> None:
+    checkout.sh("MESSAGE_HUB_RELEASED=missing bash .ci/test", expect=1)
+    assert not has_run_the_tests(checkout)
+
+
+@pytest.mark.parametrize("arguments", ["", "source deploy"])
+def test_a_shallow_clone_is_told_what_to_fetch(checkout: Checkout, arguments: str) -> None:
+    checkout.sh("""
+        git init --quiet
+        git -c user.name=test -c user.email=test@example.com commit --no-gpg-sign --allow-empty -m only
+        git rev-parse HEAD >.git/shallow
+    """)
+    assert "git fetch --unshallow" in checkout.sh(f"bash .ci/released {arguments}", expect=3)
+
+
+def test_a_packed_release_needs_no_history(checkout: Checkout, tmp_path: Path) -> None:
+    (tmp_path / COMMIT).mkdir()
+    (tmp_path / COMMIT / "message-hub.xz").write_bytes(lzma.compress(b"#!/bin/sh\necho released\n"))
+    checkout.env["MESSAGE_HUB_RELEASES"] = str(tmp_path)
+
+    assert checkout.sh('"$(bash .ci/released)"') == "released\n"
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_the_kind_cluster_is_deleted_however_the_tests_end(checkout: Checkout, code: int) -> None:
+    checkout.stand_in(".ci/tool", "echo kind")
+    checkout.stand_in(".ci/released", "echo 0.0.1")
+    checkout.stand_in(".ci/kubernetes", f"exit {code}")
+    checkout.stand_in("docker", "cat >/dev/null")
+    checkout.stand_in("kind")
+
+    checkout.sh("bash .ci/kind -k rollout", expect=code)
+
+    create, load, delete = checkout.calls("kind")
+    cluster = create.split()[3]
+    assert load.endswith(" message-hub-kind:0.0.1")
+    assert checkout.calls(".ci/kubernetes") == [f"kind-{cluster} message-hub-kind -k rollout"]
+    assert delete == f"delete cluster --name {cluster}"
