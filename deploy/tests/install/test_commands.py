@@ -27,6 +27,7 @@ ELSEWHERE = {
     "outbox",
     "performance",
     "proxy",
+    "releasing",
     "start",
     "stores",
     "tracing",
