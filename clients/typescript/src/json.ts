@@ -9,10 +9,10 @@ export class NotAwaitedError extends TypeError {}
 export function stringify(body: unknown): string {
   return JSON.stringify(body, function (this: Record<string, unknown>, key, value: unknown) {
     const name = key || "the value";
-    if (types.isPromise(value)) throw new NotAwaitedError(`${name} is a promise: await it`);
-    if (types.isGeneratorObject(value))
-      throw new NotAwaitedError(`${name} is a generator: run it to its end`);
     // `value` is already the result of `toJSON`.
+    if (isThenable(this[key]) || isThenable(value))
+      throw new NotAwaitedError(`${name} is a promise: await it`);
+    if (isLazy(value)) throw new NotAwaitedError(`${name} is a generator or iterator: run it to its end`);
     if (value === null && types.isDate(this[key])) throw new TypeError(`${name} is an invalid date`);
     if (typeof value === "number" && !Number.isFinite(value))
       throw new TypeError(`${name} is ${value}, which JSON does not have`);
@@ -20,6 +20,16 @@ export function stringify(body: unknown): string {
       throw new TypeError(`${name} is of the type ${tag(value)}, which JSON does not have`);
     return value;
   });
+}
+
+/** The query of an ORM is no `Promise`, and runs only when it is awaited. */
+export function isThenable(value: unknown): value is PromiseLike<unknown> {
+  return typeof (value as { then?: unknown } | null | undefined)?.then === "function";
+}
+
+/** Whether its code runs only while it is read, like that of a generator or of `set.values().map(…)`. */
+export function isLazy(value: unknown): boolean {
+  return types.isGeneratorObject(value) || (typeof value === "object" && tag(value) === "Iterator Helper");
 }
 
 /** Whether its data is not in its properties, like that of a `Map`, a `RegExp` or a `Blob`. */

@@ -2,9 +2,9 @@
 
 import { types } from "node:util";
 
-import { AbortedError, currentAttempt } from "./attempt.js";
+import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
-import { NotAwaitedError, stringify } from "./json.js";
+import { isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, type Message } from "./message.js";
 
 export const NO_REPLY = "null";
@@ -16,6 +16,9 @@ const MAX_REPLY_BYTES = 64 << 10;
 const ERROR_DEPTH = 2;
 const MAX_REASON_CHARS = 1024;
 const MAX_DELAY_SECONDS = 43_200;
+
+/** The result of a handler with `once` is checked twice. */
+const warnedOfRejection = new WeakSet<Attempt>();
 
 /** What the hub is told. The sender can read it, so the details of a bug stay in the log. */
 export interface Failure {
@@ -58,7 +61,7 @@ export function failureReason(error: unknown): string {
 /** Awaits what a function has returned, even `items.map(async …)` without `Promise.all`. */
 export async function awaitResult(returned: unknown): Promise<unknown> {
   const result: unknown = await returned;
-  return Array.isArray(result) && result.some(types.isPromise) ? Promise.all(result) : result;
+  return Array.isArray(result) && result.some(isThenable) ? Promise.all(result) : result;
 }
 
 /** Throws if a function has returned an error, or work that is still to be done. */
@@ -68,8 +71,10 @@ export function requireDone(result: unknown): void {
   const failure = errors.find((error) => !(error instanceof Reject)) ?? errors[0];
   if (failure) throw failure;
 
-  if (types.isGeneratorObject(result))
-    throw new TypeError("the function returned a generator, so its work is not done");
+  if (isErrorClass(result))
+    throw new TypeError(`the function returned the class ${result.name}: throw an instance`);
+  if (isLazy(result)) throw new TypeError("the function returned a generator or iterator: run it to its end");
+  if (hasRejection(result, ERROR_DEPTH)) warnOfRejection();
 }
 
 function errorsIn(value: unknown, depth: number): Error[] {
@@ -82,6 +87,31 @@ function errorsIn(value: unknown, depth: number): Error[] {
 /** The error in a result of `Promise.allSettled`. With any other reason, the item may be an ordinary reply. */
 function rejectionOf(item: unknown): Error | undefined {
   return isPlainObject(item) && item.status === "rejected" && isError(item.reason) ? item.reason : undefined;
+}
+
+/** Whether it has an item of exactly the shape that `Promise.allSettled` gives a rejection. */
+function hasRejection(value: unknown, depth: number): boolean {
+  const isRejection = (item: unknown) =>
+    isPlainObject(item) && item.status === "rejected" && Object.keys(item).join() === "status,reason";
+
+  if (depth === 0) return false;
+  if (Array.isArray(value)) return value.some((item) => isRejection(item) || hasRejection(item, depth - 1));
+  return isPlainObject(value) && Object.values(value).some((item) => hasRejection(item, depth - 1));
+}
+
+/** A failure would repeat the work of a handler that has written such a reply itself. */
+function warnOfRejection(): void {
+  const attempt = currentAttempt.getStore();
+  if (attempt && warnedOfRejection.has(attempt)) return;
+  if (attempt) warnedOfRejection.add(attempt);
+
+  (attempt?.logger ?? console).warn(
+    `${attempt?.message.id ?? "a participant's step"} counts as done, but its result looks like a rejection from Promise.allSettled: throw if a part has failed, or add a field to an item that is a reply`,
+  );
+}
+
+function isErrorClass(value: unknown): value is ErrorConstructor {
+  return typeof value === "function" && (value === Error || value.prototype instanceof Error);
 }
 
 function isPlainObject(value: unknown): value is Record<string, unknown> {

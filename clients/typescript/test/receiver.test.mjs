@@ -7,7 +7,7 @@ import { setTimeout } from "node:timers/promises";
 
 import express from "express";
 import Sqlite from "libsql";
-import { MemoryInbox, outgoing, Receiver, Reject, schemaSql, SQLiteDatabase } from "message-hub";
+import { MemoryInbox, outgoing, Receiver, Reject, Retry, schemaSql, SQLiteDatabase } from "message-hub";
 import { deliver } from "message-hub/testing";
 
 import { until } from "./support.mjs";
@@ -88,10 +88,10 @@ test("a transaction of its own survives the rollback of the one that started it"
   assert.equal(await independent, 7);
 });
 
-test("a rejection among returned results is the handler's failure", async () => {
-  const run = (handler) => deliver(new Receiver().on("t", handler), "t");
-  const settle = (...reasons) => Promise.allSettled([1, ...reasons.map((reason) => Promise.reject(reason))]);
+const run = (handler) => deliver(new Receiver().on("t", handler), "t", null, { id: "m7" });
+const settle = (...reasons) => Promise.allSettled([1, ...reasons.map((reason) => Promise.reject(reason))]);
 
+test("a rejection among returned results is the handler's failure", async () => {
   await assert.rejects(
     run(() => settle(new Reject("no"), new Error("bug"))),
     /bug/,
@@ -101,9 +101,41 @@ test("a rejection among returned results is the handler's failure", async () => 
     /bug/,
   );
   await run(() => settle());
+});
+
+test("a rejection without an Error stays a reply, and the log names its message", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  await run(() => settle());
+  await run(() => [{ id: 7, status: "rejected", reason: "sold out" }]);
+  assert.equal(warn.mock.callCount(), 0);
 
   const reply = [{ status: "rejected", reason: "sold out" }];
   assert.deepEqual(await run(() => reply), reply);
+  await run(async () => ({ results: await settle(undefined, { code: 500 }) }));
+
+  assert.equal(warn.mock.callCount(), 2);
+  assert.match(warn.mock.calls[1].arguments[0], /m7 counts as done.*allSettled/);
+});
+
+test("a returned class of errors is a failure", async () => {
+  for (const result of [Retry, Reject, Error]) {
+    await assert.rejects(
+      run(() => result),
+      /returned the class/,
+    );
+  }
+});
+
+test("a returned iterator whose callbacks have not run is a failure", async () => {
+  // Node.js 20 lacks the helpers of iterators.
+  const lazy = [1].values().map?.(String) ?? { [Symbol.toStringTag]: "Iterator Helper" };
+
+  for (const result of [lazy, { lazy }]) {
+    await assert.rejects(
+      run(() => result),
+      /run it to its end/,
+    );
+  }
 });
 
 test("outgoing follows a synchronous transaction, and warns once if no relay runs", async (t) => {

@@ -1,8 +1,10 @@
 """Decides how a handler has ended, for push and pull."""
 
+import asyncio
 import logging
 import math
 from collections.abc import Iterator
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Literal
 
@@ -58,6 +60,8 @@ def require_done(result: object) -> None:
     """Raises if a function has returned an error, or work that is still to be done."""
     if isinstance(result, BaseException):
         raise result
+    if isinstance(result, type) and issubclass(result, BaseException):
+        raise TypeError(f"the function returned the class {result.__name__}: raise it")
     refuse_unfinished(result)
 
     # `gather(return_exceptions=True)` returns such a list. A rejection is final, so other errors go first.
@@ -70,7 +74,13 @@ def require_done(result: object) -> None:
 def _errors_in(value: object, depth: int) -> Iterator[BaseException]:
     if isinstance(value, BaseException):
         yield value
-    elif depth and isinstance(value, list | tuple | dict):
+    elif isinstance(value, Future | asyncio.Future):
+        # `wait` returns sets of them, and raises none of their errors.
+        if not value.done() or value.cancelled():
+            yield NotAwaitedError(f"a returned {type(value).__name__} has not run to its end")
+        elif (error := value.exception()) is not None:
+            yield error
+    elif depth and isinstance(value, list | tuple | set | dict):
         for item in value.values() if isinstance(value, dict) else value:
             yield from _errors_in(item, depth - 1)
 

@@ -90,6 +90,17 @@ test("replicas that get the same message at once handle it once", async () => {
   await assertOutcome(["once"]);
 });
 
+test("queries that a handler returns without awaiting them are run, or fail it", async () => {
+  const run = (handler) => deliver(new Receiver().on("t", database.once(handler)), "t");
+
+  await run((_, tx) => ["a", "b"].map((name) => write(tx, name)));
+  await assert.rejects(
+    run((_, tx) => ({ item: write(tx, "c") })),
+    /item is a promise/,
+  );
+  await assertOutcome(["a", "b"]);
+});
+
 for (const [owner, source] of Object.entries({ "the SDK": database, Drizzle: db })) {
   test(`a transaction of ${owner} sends nothing from a rolled-back savepoint, or after its end`, async () => {
     const ended = await source.transaction(async (tx) => {
