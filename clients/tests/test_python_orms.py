@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from contextvars import Context
 
 import pytest
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 from sqlalchemy import create_engine, event
 from sqlalchemy.exc import InvalidRequestError
@@ -428,4 +429,25 @@ def test_a_job_with_the_context_of_another_caller_cannot_share_the_atomic_block_
             Context().run(job, "other")
 
     orm.deliver(drain)
+    assert orm.effects() == ["own"]
+
+
+@only(Django)
+def test_a_job_with_the_context_of_another_caller_may_only_read_in_the_atomic_block_of_a_handler(orm):
+    def drain(message, connection):
+        orm.add(connection, "own")
+        Context().run(orm.execute, connection, "SELECT name FROM effects")
+        Context().run(orm.add, connection, "other")
+
+    with pytest.raises(RuntimeError, match="another caller"):
+        orm.deliver(drain)
+    assert orm.effects() == []
+
+
+@only(Django)
+def test_async_code_of_a_handler_writes_in_its_atomic_block(orm):
+    async def add(connection):
+        await sync_to_async(orm.add)(connection, "own")
+
+    orm.deliver(lambda _, connection: async_to_sync(add)(connection))
     assert orm.effects() == ["own"]

@@ -13,6 +13,11 @@ from ._scope import NOT_COMMITTED, join_or_begin
 _ENDS_TRANSACTION = re.compile(
     r"(^\s*(/\*[^*]*\*/\s*)?(COMMIT|END|ROLLBACK)|;\s*COMMIT)(\s+(WORK|TRANSACTION))?[\s;]*$", re.IGNORECASE
 )
+_QUOTED_OR_COMMENT = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+# At the start of a statement, or in or after a WITH clause.
+_WRITE = re.compile(
+    r"^\s*(REPLACE|TRUNCATE|CALL)\b|(^|[;()])\s*(INSERT|UPDATE|DELETE|MERGE)\s", re.IGNORECASE
+)
 
 
 class DatabaseAdapter(Database[ConnectionT]):
@@ -68,3 +73,7 @@ class DatabaseAdapter(Database[ConnectionT]):
 def refuse_transaction_end(sql: object) -> None:
     if isinstance(sql, str) and _ENDS_TRANSACTION.search(sql):
         raise RuntimeError("no statement may end this transaction: return to commit, or raise to roll back")
+
+
+def is_write(sql: object) -> bool:
+    return isinstance(sql, str) and _WRITE.search(_QUOTED_OR_COMMENT.sub(" ", sql)) is not None

@@ -9,14 +9,19 @@ from typing import Any
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .._adapter import DatabaseAdapter, refuse_transaction_end
+from .._adapter import DatabaseAdapter, is_write, refuse_transaction_end
 from .._batches import Outbox
 from .._cursors import Cursors
 from .._outgoing import NO_TRANSACTION
 from .._schema import require_supported
-from .._scope import NOT_COMMITTED, open_scopes
+from .._scope import NOT_COMMITTED, is_in_context, open_scopes
 
 logger = logging.getLogger("message_hub")
+
+_OTHER_CALLER = (
+    "this thread is in the transaction of another caller, whose rollback would undo this work:"
+    " run the job outside of that transaction"
+)
 
 
 class DjangoDatabase(DatabaseAdapter[BaseDatabaseWrapper]):
@@ -78,10 +83,7 @@ def _refuse_other_caller(connection: BaseDatabaseWrapper) -> None:
     """Django has one connection for each thread, so `atomic` would join whoever has begun on it."""
     is_taken = any(getattr(wrapper, "func", None) is _guard for wrapper in connection.execute_wrappers)
     if is_taken and not any(scope.connection is connection for scope in open_scopes()):
-        raise RuntimeError(
-            "this thread is in the transaction of another caller, whose rollback would undo this one:"
-            " run the job outside of that transaction"
-        )
+        raise RuntimeError(_OTHER_CALLER)
 
 
 def _guard(
@@ -90,8 +92,11 @@ def _guard(
     refuse_transaction_end(sql)
     cursors.add(context["cursor"].cursor)
 
-    # After an error that makes SQLite roll back, each statement would commit by itself.
     connection = context["connection"]
+    if not is_in_context(connection) and is_write(sql):
+        raise RuntimeError(_OTHER_CALLER)
+
+    # After an error that makes SQLite roll back, each statement would commit by itself.
     if connection.vendor == "sqlite" and not connection.connection.in_transaction:
         raise transaction.TransactionManagementError("the transaction has ended")
     return execute(sql, params, many, context)

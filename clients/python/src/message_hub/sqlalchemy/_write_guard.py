@@ -1,6 +1,5 @@
 """Refuses the writes of a handler that would commit apart from the record of its message."""
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -8,11 +7,7 @@ from contextvars import ContextVar
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session
 
-_QUOTED_OR_COMMENT = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/""", re.DOTALL)
-# At the start of a statement, or in or after a WITH clause.
-_WRITE = re.compile(
-    r"^\s*(REPLACE|TRUNCATE|CALL)\b|(^|[;()])\s*(INSERT|UPDATE|DELETE|MERGE)\s", re.IGNORECASE
-)
+from .._adapter import is_write
 
 # The connection of the running handler, and those that its session has opened through `binds`.
 _handler: ContextVar[tuple[Connection, set[Connection]]] = ContextVar("message_hub_handler_connections")
@@ -42,7 +37,7 @@ def _check(connection: Connection, _cursor: object, statement: str, *_: object) 
         return
 
     is_guarded = connection.engine.pool is own.engine.pool or connection in bound
-    if is_guarded and _WRITE.search(_QUOTED_OR_COMMENT.sub(" ", statement)):
+    if is_guarded and is_write(statement):
         raise RuntimeError(
             "this write is outside the handler's transaction, so a retry would repeat it:"
             " write with the handler's session, to the engine of its `bind`"
