@@ -309,9 +309,10 @@ test("the transaction of an adapter without a guard refuses use after its end", 
     query: () => [],
   });
 
-  const ended = await database.transaction((tx) => {
+  const [ended, bound] = await database.transaction((tx) => {
     assert.equal(tx.insert("kept"), 1);
-    return tx;
+    return [tx, tx.insert.bind(tx)];
   });
   assert.throws(() => ended.insert("late"), /has ended/);
+  assert.throws(() => bound("late"), /has ended/);
 });

@@ -73,4 +73,24 @@ for (const Driver of [Libsql, DatabaseSync].filter(Boolean)) {
     await assert.rejects(late, /has ended/);
     assert.deepEqual(effects(), []);
   });
+
+  test(`a method that is bound once the database exists is guarded (${Driver.name})`, async () => {
+    const { connection, insert, effects } = open(Driver);
+    const database = new SQLiteDatabase(connection);
+    const bind = (statement) => statement.run.bind(statement);
+    const prepare = (db) => db.prepare("INSERT INTO effects VALUES (?)");
+    const methods = [bind(insert), bind(prepare(connection))];
+    const rolledBack = deferred();
+    let late;
+
+    const transaction = database.transaction((db) => {
+      late = [...methods, bind(prepare(db))].map((run) => rolledBack.then(() => run("late")));
+      throw new Error("the work fails");
+    });
+    await assert.rejects(transaction, /the work fails/);
+    rolledBack.resolve();
+
+    await Promise.all(late.map((write) => assert.rejects(write, /has ended/)));
+    assert.deepEqual(effects(), []);
+  });
 }

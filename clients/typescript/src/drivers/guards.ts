@@ -44,7 +44,11 @@ export function guardEveryUse(transaction: object, scope: GuardScope): object {
       // A method with private fields needs the real object.
       if (typeof value !== "function" || name === "constructor") return value;
       return new Proxy(value, {
-        apply: (method, _, args): unknown => Reflect.apply(method, transaction, args),
+        apply(method, _, args): unknown {
+          // The caller may have kept the method beyond the end of the transaction.
+          scope.use();
+          return Reflect.apply(method, transaction, args);
+        },
       });
     },
   });
