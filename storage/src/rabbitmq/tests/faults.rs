@@ -207,7 +207,7 @@ async fn a_restarted_and_a_wiped_broker_lose_nothing() {
     let database = database().await;
     let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let settings = options(&server.url());
-    let mut hub = Hub::start(1, &database, settings.clone());
+    let hub = Hub::start(1, &database, settings.clone());
     hub.wait_until_connected().await;
     let mut ids = hub.accept("target", 200).await;
     wait_until("all are there", || async { depth(&settings, "target").await == Some(200) }).await;
@@ -215,10 +215,15 @@ async fn a_restarted_and_a_wiped_broker_lose_nothing() {
     server.stop().await.unwrap();
     wait_until("the connection is gone", || async { hub.metric("connected") == 0 }).await;
     ids.extend(hub.accept("target", 100).await);
+
+    // A hub that runs would publish the others at once.
+    hub.stop().await;
     server.start().await.unwrap();
-    hub.wait_until_connected().await;
+    wait_until("the broker answers", || async { depth(&settings, "target").await.is_some() }).await;
     assert_eq!(depth(&settings, "target").await, Some(200), "what was confirmed outlives a restart");
 
+    let mut hub = Hub::start(1, &database, settings.clone());
+    hub.wait_until_connected().await;
     server.wipe().await.unwrap();
     hub.wait_until_connected().await;
     wait_until("the queue is empty", || async { depth(&settings, "target").await.is_some() }).await;
