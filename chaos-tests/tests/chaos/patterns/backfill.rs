@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::try_join_all;
@@ -13,6 +14,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::api::Api;
+
+/// Paces the publisher during the backfill. At full speed, it would take most of the processors.
+const PAUSE_PER_PUBLICATION: Duration = Duration::from_millis(8);
 
 #[test]
 fn a_new_subscriber_gets_each_key_whole_and_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
@@ -91,7 +95,7 @@ async fn catch_up(
 
             // The old subscriber must not wait for the backfill.
             has_received(old, rounds * keys).await?;
-            tokio::time::sleep(sizes::current().calm_pace).await;
+            tokio::time::sleep(PAUSE_PER_PUBLICATION * u32::try_from(keys)?).await;
         }
         anyhow::Ok(())
     };
