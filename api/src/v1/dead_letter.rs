@@ -90,7 +90,7 @@ async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -
     if let Some(wanted) = cause.target_reason {
         page.items.retain(|record| record.target_reason().unwrap_or_default() == *wanted);
     }
-    page_response(&caller, &page)
+    page_response(&caller, &hub.view.current(), &page)
 }
 
 /// Show a dead letter

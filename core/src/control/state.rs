@@ -74,6 +74,9 @@ pub struct State {
     /// [`Formats::V0_4`] on.
     #[serde(default)]
     pub restored_sagas: OrdMap<SagaId, Timestamp>,
+    /// When deliveries began again after the last restore or recovery. Recorded from [`Formats::V0_4`] on.
+    #[serde(default)]
+    pub restored_at: Option<Timestamp>,
     /// The schedules.
     #[serde(default)]
     pub schedules: OrdMap<ScheduleName, Arc<Schedule>>,
@@ -124,6 +127,14 @@ impl State {
     #[must_use]
     pub const fn transactions_paused(&self) -> bool {
         self.transactions.pause.is_some() || self.restore_hold.is_some()
+    }
+
+    /// Whether the store may lack writes about this message, because it was accepted before a restore, a recovery or a failover
+    /// that lost data. Its record then does not prove that it was never released or delivered.
+    #[must_use]
+    pub fn may_have_lost_writes(&self, message: MessageId) -> bool {
+        let last_loss = self.restored_at.max(self.database.rewound_at);
+        self.restore_hold.is_some() || last_loss.is_some_and(|at| message.time() <= at)
     }
 
     /// The owner for [`OwnerUsage::has_room`](crate::limit::OwnerUsage::has_room). Earlier versions know no light users.

@@ -48,6 +48,9 @@ pub trait ControlReader: Send + Sync + 'static {
     /// The formats that the cluster writes, as far as this node knows.
     fn formats(&self) -> Formats;
 
+    /// The newest marker, as far as this node knows.
+    fn marker(&self) -> Option<Marker>;
+
     /// A state with every marker that was recorded before the call.
     async fn read(&self, deadline: Instant) -> Result<State, ReadError>;
 }

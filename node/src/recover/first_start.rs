@@ -69,12 +69,17 @@ pub(crate) async fn finish(
         }
     }
     pause_transactions(context, groups, deadline).await.map_err(|error| failed(&error))?;
-    if !state.sagas.open().is_empty() {
+
+    // Since 0.4, this also records the time of the recovery.
+    let has_open_sagas = !state.sagas.open().is_empty();
+    if has_open_sagas || state.formats >= Formats::V0_4 {
         let proposal = Submitted {
             request: context.ids.request_id(),
             command: Command::Saga(SagaCommand::MarkRestored),
         };
         groups.control.propose(proposal, deadline).await.map_err(|error| failed(&error))?;
+    }
+    if has_open_sagas {
         warn!(
             "the open sagas are stuck until you have checked them: `message-hub sagas list --status stuck`"
         );

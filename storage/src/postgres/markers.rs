@@ -35,6 +35,21 @@ pub(super) async fn find(inner: &Inner, marker: Marker, deadline: Instant) -> Re
         .map_or(MarkerStatus::Present, |since| MarkerStatus::Missing { since }))
 }
 
+/// Whether the database may have lost writes that the control state does not know of yet.
+pub(super) async fn may_be_rewound(inner: &Inner, deadline: Instant) -> bool {
+    let Some(marker) = inner.ports.control.as_ref().and_then(|control| control.marker()) else {
+        return false;
+    };
+
+    match find(inner, marker, deadline).await {
+        Ok(status) => status != MarkerStatus::Present,
+        Err(error) => {
+            tracing::debug!(%error, "cannot tell whether the database has lost writes");
+            true
+        }
+    }
+}
+
 #[async_trait]
 impl MarkerStore for Store {
     async fn write_marker(

@@ -24,7 +24,7 @@ use super::inner::Inner;
 use super::setup::PARTITION_RIGHTS_HINT;
 use super::{
     accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, erasure, expedite,
-    held, list, record, settle, sweep,
+    held, list, markers, record, settle, sweep,
 };
 use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
@@ -125,7 +125,12 @@ impl MessageStore for Store {
     }
 
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
-        commands::cancel(&self.inner, id, deadline).await
+        Ok(match commands::cancel(&self.inner, id, deadline).await? {
+            CancelOutcome::Cancelled { may_have_arrived: false } => CancelOutcome::Cancelled {
+                may_have_arrived: markers::may_be_rewound(&self.inner, deadline).await,
+            },
+            outcome => outcome,
+        })
     }
 
     async fn replay(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError> {

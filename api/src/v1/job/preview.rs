@@ -36,8 +36,8 @@ pub(crate) struct Matches {
 }
 
 pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<Response, Problem> {
-    let Matches { count, more, excluded, mut newest, sagas } =
-        find_matches(hub, &hub.view.current(), spec).await?;
+    let state = hub.view.current();
+    let Matches { count, more, excluded, mut newest, sagas } = find_matches(hub, &state, spec).await?;
 
     // For the target's reasons.
     if spec.action.is_for_dead_letters() {
@@ -49,7 +49,7 @@ pub(super) async fn preview(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Resul
 
     let now = spec.started_at.plus(Duration::from_millis(1));
     let after = spec.selector.after.filter(|_| spec.action == Action::Resend);
-    preview_response(caller, &newest, |newest| JobPreview {
+    preview_response(caller, &state, &newest, |newest| JobPreview {
         matched: count,
         more,
         newest,

@@ -132,7 +132,8 @@ pub(super) async fn get(
     let id = message_id(&id)?;
     // Messages in the cache are final, so even a fresh read of the store would return the same.
     if let Ok(Some(record)) = hub.cache.get_finished(id).await {
-        return message_response(&caller, &require_visible(&caller, Some(record))?, None, None, consistency);
+        let record = require_visible(&caller, Some(record))?;
+        return message_response(&caller, &hub.view.current(), &record, None, None, consistency);
     }
     let record = find(&hub, &caller, id, consistency, hub.deadline()).await?;
     if wait == 0 || !record.status.is_open() {
@@ -175,7 +176,7 @@ pub(crate) async fn show(
     let held_by = if record.status == Status::Held { held_by(hub, &record, &state).await? } else { None };
     let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
     clear_overdue_attempt_time(&mut record, &state, now);
-    message_response(caller, &record, held_back_by, waiting_for, consistency)
+    message_response(caller, &state, &record, held_back_by, waiting_for, consistency)
 }
 
 /// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.
@@ -315,7 +316,7 @@ pub(super) async fn list(
         apply_breaker_delay(&hub, record);
         clear_overdue_attempt_time(record, &state, now);
     }
-    search_response(&caller, &found)
+    search_response(&caller, &state, &found)
 }
 
 /// Cancel a message
@@ -343,6 +344,7 @@ pub(super) async fn cancel(
         let deadline = hub.deadline();
         match hub.store_call(deadline, hub.store.cancel(id, deadline)).await? {
             CancelOutcome::Cancelled { may_have_arrived } => {
+                let may_have_arrived = may_have_arrived || hub.view.current().may_have_lost_writes(id);
                 Ok(Json(CancelledView { id, status: Status::Cancelled, may_have_arrived }))
             }
             CancelOutcome::Conflict(Status::Delivering) => Err(delivering_conflict(&hub, id, deadline).await),

@@ -246,7 +246,7 @@ async fn reply_response(
         // This node has seen the end.
         match hub.store_call(deadline, hub.store.get(accepted.id, Consistency::Stale, deadline)).await {
             Ok(Some(record)) if !record.status.is_open() => {
-                return Ok(response(StatusCode::OK, &accepted, &outcome_view(&record)));
+                return Ok(response(StatusCode::OK, &accepted, &outcome_view(&hub.view.current(), &record)));
             }
             // It was deleted or replayed since.
             Ok(_) => {}

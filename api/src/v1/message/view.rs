@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use hub_core::control::State;
+use hub_core::hold::{NEVER_RELEASED, RELEASE_UNKNOWN};
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Page, Record, Status};
 use hub_core::port::Consistency;
@@ -27,6 +29,7 @@ use crate::v1::control::{HUB_CONSISTENCY, consistency_name};
 /// When stored content is not JSON, which the store must never hold.
 fn message_view<'a>(
     caller: &Caller,
+    state: &State,
     record: &'a Record,
     with_attempts: bool,
 ) -> Result<MessageView<'a>, serde_json::Error> {
@@ -55,7 +58,7 @@ fn message_view<'a>(
         retry_count: record.retry_count,
         created_at: message.created_at,
         processed_at: record.processed_at,
-        error_message: record.error_message.as_deref().map(Cow::Borrowed),
+        error_message: error_message(state, record).map(Cow::Borrowed),
         deliver_at: record.deliver_at,
         expires_at: message.expires_at,
         retry_at: record.retry_at,
@@ -72,6 +75,14 @@ fn message_view<'a>(
             .map(|copies| copies.into_iter().map(copy_view).collect()),
     };
     if caller.can_read_content(record) { Ok(view) } else { without_contents(view) }
+}
+
+/// The store does not know that it has lost writes, so it takes each message that expires while held for never released.
+fn error_message<'a>(state: &State, record: &'a Record) -> Option<&'a str> {
+    match record.error_message.as_deref() {
+        Some(NEVER_RELEASED) if state.may_have_lost_writes(record.message.id) => Some(RELEASE_UNKNOWN),
+        error => error,
+    }
 }
 
 fn without_contents(mut view: MessageView<'_>) -> Result<MessageView<'_>, serde_json::Error> {
@@ -97,13 +108,13 @@ fn copy_view((subscriber, id): (ServiceName, MessageId)) -> CopyView {
 }
 
 /// What became of a message, for its sender.
-pub(super) fn outcome_view(record: &Record) -> MessageOutcomeView {
+pub(super) fn outcome_view(state: &State, record: &Record) -> MessageOutcomeView {
     MessageOutcomeView {
         id: record.message.id,
         status: record.status.into(),
         created_at: record.message.created_at,
         reply: record.reply(),
-        error_message: record.error_message.as_deref().map(str::to_owned),
+        error_message: error_message(state, record).map(str::to_owned),
     }
 }
 
@@ -164,12 +175,13 @@ fn corrupt_message(error: &serde_json::Error) -> Problem {
 /// One message with its attempts.
 pub(super) fn message_response(
     caller: &Caller,
+    state: &State,
     record: &Record,
     held_back_by: Option<&'static str>,
     waiting_for: Option<WaitingFor>,
     consistency: Consistency,
 ) -> Result<Response, Problem> {
-    let view = message_view(caller, record, true).map_err(|error| corrupt_message(&error))?;
+    let view = message_view(caller, state, record, true).map_err(|error| corrupt_message(&error))?;
     let held_back_by = held_back_by.map(Cow::Borrowed);
     let waiting_for = waiting_for.map(|wait| {
         if wait.action.is_none() && needs_correction(record) {
@@ -182,26 +194,39 @@ pub(super) fn message_response(
 }
 
 /// The answer with a page. Its header says that lists may lag behind writes.
-pub(crate) fn page_response(caller: &Caller, page: &Page) -> Result<Response, Problem> {
+pub(crate) fn page_response(caller: &Caller, state: &State, page: &Page) -> Result<Response, Problem> {
     let next_cursor = page.next.map(|cursor| cursor.0.to_string());
-    preview_response(caller, &page.items, |items| MessagePage { items, next_cursor, searched_to: None })
+    preview_response(caller, state, &page.items, |items| MessagePage {
+        items,
+        next_cursor,
+        searched_to: None,
+    })
 }
 
 /// The same for the result of a search.
-pub(super) fn search_response(caller: &Caller, found: &FoundMessages) -> Result<Response, Problem> {
+pub(super) fn search_response(
+    caller: &Caller,
+    state: &State,
+    found: &FoundMessages,
+) -> Result<Response, Problem> {
     let next_cursor = found.page.next.map(|cursor| cursor.0.to_string());
     let searched_to = found.searched_to;
-    preview_response(caller, &found.page.items, |items| MessagePage { items, next_cursor, searched_to })
+    preview_response(caller, state, &found.page.items, |items| MessagePage {
+        items,
+        next_cursor,
+        searched_to,
+    })
 }
 
 /// The answer with some messages from lists, in the shape that `view` gives it.
 pub(crate) fn preview_response<'a, T: Serialize>(
     caller: &Caller,
+    state: &State,
     records: &'a [Record],
     view: impl FnOnce(Vec<MessageView<'a>>) -> T,
 ) -> Result<Response, Problem> {
     let visible = records.iter().filter(|record| caller.can_see(&record.message));
-    let items = visible.map(|record| message_view(caller, record, false));
+    let items = visible.map(|record| message_view(caller, state, record, false));
     let items: Result<Vec<_>, _> = items.collect();
     Ok(json_response(&view(items.map_err(|error| corrupt_message(&error))?), Consistency::Stale))
 }

@@ -57,15 +57,15 @@ async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) ->
     page.items.retain(|record| caller.can_see(&record.message));
     load_reasons(&hub, &mut page.items).await?;
 
+    let state = hub.view.current();
     let (sagas, found) = if caller.require_any(&SCOPES).is_ok() {
-        let state = hub.view.current();
         let sagas = sagas::find(&hub, &caller, &state.sagas, &correlation_id, &page.items).await?;
         (sagas, transactions::find(&hub, &caller, &state, &correlation_id, &page.items).await?)
     } else {
         (Vec::new(), FoundTransactions::default())
     };
 
-    preview_response(&caller, &page.items, |messages| TimelineView {
+    preview_response(&caller, &state, &page.items, |messages| TimelineView {
         items: entries(messages, &sagas, &found.transactions),
         more_messages: page.next.is_some(),
         more_transactions: found.is_cut_short,

@@ -19,6 +19,10 @@ struct LostWork {
     open_saga: String,
     committed: String,
     uncommitted: String,
+    /// A message that was delivered. The standby has it as pending.
+    delivered: String,
+    /// Another one. The standby has it as held, until it expires.
+    released: String,
 }
 
 #[test]
@@ -38,6 +42,7 @@ fn an_asynchronous_failover_is_reported_and_does_no_harm_to_sagas_and_transactio
         restart_and_lose_the_first_leader(&mut cluster).await?;
         verify_finding(&api, &lost).await?;
         verify_transactions(&api, &lost).await?;
+        no_delivery_is_denied(&api, &postgres, &lost).await?;
         verify_sagas(&api, &lost).await?;
 
         api.call(Method::POST, "/cluster/resume", None).await?.success()?;
@@ -56,7 +61,7 @@ fn an_asynchronous_failover_is_reported_and_does_no_harm_to_sagas_and_transactio
 }
 
 async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<LostWork> {
-    for service in ["billing", "courier", "mail"] {
+    for service in ["archive", "audit", "billing", "courier", "mail"] {
         api.register_pull(service).await?;
     }
     let saga = start_saga(api, &["billing", "mail"]).await?;
@@ -64,6 +69,11 @@ async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<Lo
         Ok((postgres.sql("SELECT count(*) FROM deliveries").await? == "1").then_some(()))
     })
     .await?;
+
+    let plain = json!({ "target_service": "audit", "message_type": "plain", "content": 1 });
+    api.post("/messages", &plain).await?;
+    let held = json!({ "target_service": "archive", "message_type": "held", "content": 1, "check": { "path": "/check" } });
+    let held = message_path(&api.post("/messages?hold=true", &held).await?.body)?;
     postgres.exec(&["ha", "stop-standby"]).await?;
 
     let charge = consume(api, "billing", "do").await?;
@@ -71,9 +81,13 @@ async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<Lo
     consume(api, "billing", "undo").await?;
     reaches(api, &saga, "compensated").await?;
 
+    api.call(Method::POST, &format!("{held}/confirm"), None).await?.success()?;
+
     let committed = begin(api).await?;
     commit(api, &committed).await?.success()?;
     Ok(LostWork {
+        delivered: consume(api, "audit", "plain").await?,
+        released: consume(api, "archive", "held").await?,
         charge,
         committed,
         uncommitted: begin(api).await?,
@@ -130,6 +144,17 @@ async fn verify_transactions(api: &Api, lost: &LostWork) -> anyhow::Result<()> {
 
     let repeat = commit(api, &lost.committed).await?.success()?;
     anyhow::ensure!(repeat.body["message_lost"] == true, "{repeat:?}");
+    Ok(())
+}
+
+async fn no_delivery_is_denied(api: &Api, postgres: &Server, lost: &LostWork) -> anyhow::Result<()> {
+    let cancelled = api.call(Method::DELETE, &lost.delivered, None).await?.success()?;
+    anyhow::ensure!(cancelled.body["may_have_arrived"] == true, "{cancelled:?}");
+
+    postgres.sql("UPDATE held SET expires_at = now() - interval '1 minute' WHERE target = 'archive'").await?;
+    reaches(api, &lost.released, "expired").await?;
+    let expired = api.get(&lost.released).await?;
+    anyhow::ensure!(expired["error_message"] == "release_unknown", "{expired}");
     Ok(())
 }
 
@@ -219,9 +244,9 @@ async fn consume(api: &Api, service: &str, message_type: &str) -> anyhow::Result
     Ok(path)
 }
 
-async fn reaches(api: &Api, saga: &str, status: &str) -> anyhow::Result<()> {
-    wait::until(&format!("the saga is {status}"), DELIVERY_TIMEOUT, async || {
-        Ok((api.get(saga).await?["status"] == status).then_some(()))
+async fn reaches(api: &Api, path: &str, status: &str) -> anyhow::Result<()> {
+    wait::until(&format!("{path} is {status}"), DELIVERY_TIMEOUT, async || {
+        Ok((api.get(path).await?["status"] == status).then_some(()))
     })
     .await
 }

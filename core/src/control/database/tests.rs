@@ -33,6 +33,28 @@ fn marked() -> Machine {
     machine
 }
 
+#[test]
+fn a_message_from_before_a_rewind_a_restore_or_a_recovery_may_have_lost_writes() {
+    let old = derived_id(since(), &[b"old"]);
+    let new = derived_id(Timestamp::from_millis(1_900_000_000_000), &[b"new"]);
+    let doubts = |machine: &Machine| [old, new].map(|message| machine.state.may_have_lost_writes(message));
+    assert_eq!(doubts(&marked()), [false, false]);
+
+    let mut rewound = marked();
+    rewind(&mut rewound, 1);
+    apply_checked(&mut rewound, Command::Resume);
+    assert_eq!(doubts(&rewound), [true, false]);
+
+    let mut restored = restore(upgraded());
+    assert!(restored.state.may_have_lost_writes(old));
+    apply_checked(&mut restored, Command::Resume);
+    assert_eq!(doubts(&restored), [true, false]);
+
+    let mut recovered = upgraded();
+    apply_checked(&mut recovered, Command::Saga(SagaCommand::MarkRestored));
+    assert_eq!(doubts(&recovered), [true, false]);
+}
+
 fn start_saga(machine: &mut Machine, number: u128) -> (SagaId, MessageId) {
     let id = SagaId(Uuid::from_u128(number));
     let definition = Arc::new(saga::tests::definition("c"));

@@ -9,7 +9,8 @@ use hub_core::id::SagaId;
 use hub_core::message::{Extras, NewMessage, SagaExtras};
 use hub_core::origin::{SagaOrigin, SagaPhase};
 use hub_core::port::{
-    Consistency, ConsumerQueue as _, ControlReader, MarkerStatus, MarkerStore as _, ReadError,
+    CancelOutcome, Consistency, ConsumerQueue as _, ControlReader, MarkerStatus, MarkerStore as _,
+    MessageStore as _, ReadError,
 };
 use hub_core::time::Timestamp;
 use hub_storage::postgres::prepare;
@@ -62,6 +63,10 @@ impl ControlReader for ExpectsMarker {
         Formats::NEWEST
     }
 
+    fn marker(&self) -> Option<Marker> {
+        Some(self.0)
+    }
+
     async fn read(&self, _: Instant) -> Result<State, ReadError> {
         let mut state = State::default();
         state.database.marker = Some(self.0);
@@ -91,6 +96,24 @@ async fn a_database_without_the_marker_hands_out_plain_messages_but_none_of_a_sa
     node.store.write_marker(None, marker(1, 1), deadline()).await.unwrap();
     advance(&db, &clock, LEASE / 2).await;
     assert_eq!(claim().await, [(step.id, 0)]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_without_the_marker_does_not_promise_that_a_cancelled_message_never_arrived() {
+    let db = TestDatabase::with_manual_clock().await;
+    let control = Arc::new(ExpectsMarker(marker(1, 1)));
+    let clock = Arc::new(ManualClock::default());
+    let node = Node::start_with_ports(|ports| ports.control = Some(control), &db.url, 1, clock, |_| {});
+    let send_and_cancel = async || {
+        let sent = node.accept(node.message("target")).await.unwrap();
+        node.store.cancel(sent.id, deadline()).await.unwrap()
+    };
+
+    assert_eq!(send_and_cancel().await, CancelOutcome::Cancelled { may_have_arrived: true });
+
+    node.store.write_marker(None, marker(1, 1), deadline()).await.unwrap();
+    assert_eq!(send_and_cancel().await, CancelOutcome::Cancelled { may_have_arrived: false });
     node.stop().await;
 }
 
