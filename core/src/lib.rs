@@ -23,6 +23,7 @@ pub mod parse;
 pub mod port;
 pub mod registry;
 pub mod reloadable;
+pub mod replica;
 pub mod saga;
 pub mod schedule;
 pub mod stats;

@@ -36,6 +36,13 @@ CREATE TABLE pending_compaction (
     since INTEGER NOT NULL
 ) STRICT;
 
+-- The rolling hash of the applied entries' effects, which the nodes compare. One row, written with the applied mark.
+CREATE TABLE replica_hash (
+    one      INTEGER PRIMARY KEY CHECK (one = 1),
+    hash     INTEGER NOT NULL,
+    checksum INTEGER NOT NULL
+) STRICT;
+
 -- Only for a copy that waits for a backfill, which has neither a transaction nor a path. `place` is the `seq` of its message.
 ALTER TABLE held ADD COLUMN topic TEXT;
 ALTER TABLE held ADD COLUMN subscriber TEXT;

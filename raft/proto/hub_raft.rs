@@ -574,6 +574,19 @@ pub struct GroupStatus {
     pub voters: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "11")]
     pub learners: ::prost::alloc::vec::Vec<u64>,
+    /// Absent until the cluster writes the formats of 0.4.
+    #[prost(message, optional, tag = "12")]
+    pub replica: ::core::option::Option<ReplicaReport>,
+}
+/// As `replica::ReplicaReport`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaReport {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+    #[prost(uint64, tag = "3")]
+    pub confirmed_until: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusReply {

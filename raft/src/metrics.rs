@@ -23,6 +23,8 @@ pub(crate) struct GroupMetrics {
     pub(crate) unknown_outcomes: IntCounter,
     pub(crate) snapshots_installed: IntCounter,
     pub(crate) snapshots_sent: IntCounter,
+    pub(crate) replica_checks: IntCounter,
+    pub(crate) replicas_differ: IntGauge,
 }
 
 struct MetricFactory<'a> {
@@ -86,6 +88,14 @@ impl GroupMetrics {
             snapshots_installed: make
                 .counter("snapshots_installed_total", "Snapshots received and installed")?,
             snapshots_sent: make.counter("snapshots_sent_total", "Snapshots sent to followers")?,
+            replica_checks: make.counter(
+                "replica_checks_total",
+                "Comparisons of this node's replica with another at the same index",
+            )?,
+            replicas_differ: make.gauge(
+                "replicas_differ",
+                "1 while this node's replica differs from another, and no majority agrees with it",
+            )?,
         })
     }
 }

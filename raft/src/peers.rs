@@ -137,6 +137,12 @@ impl Peers {
             self.transport.headroom().record_volume(node, Volume { usable_bytes, available_bytes });
         }
 
+        for status in &reply.groups {
+            if let Some((group, report)) = self.transport.inner.group(&status.group).zip(status.replica) {
+                group.compare_replica(node, report);
+            }
+        }
+
         let votes = !reply.leaving && reply.groups.len() >= self.transport.inner.groups().len();
         let logged = reply.groups.iter().map(|group| (group.group.clone(), group.last_log_index)).collect();
         let led_groups =

@@ -141,4 +141,6 @@ impl GroupEndpoint for FakeFollower {
     fn status(&self) -> pb::GroupStatus {
         self.leader_status.clone().unwrap_or_default()
     }
+
+    fn compare_replica(&self, _: NodeId, _: pb::ReplicaReport) {}
 }

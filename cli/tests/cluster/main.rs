@@ -23,6 +23,7 @@ mod proxy;
 mod quorum_loss;
 mod recovery;
 mod repairs;
+mod replicas;
 mod sagas;
 #[path = "../../../api/tests/interface/schema.rs"]
 mod schema;

@@ -6,13 +6,14 @@ use uuid::Uuid;
 use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
-    Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, formats, jobs, members,
-    pauses, sagas, schedules, services, topics, transactions,
+    Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs,
+    members, pauses, sagas, schedules, services, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
 use crate::invariant::control_step;
 use crate::port::{Entry, MemoryMachine, Submitted};
+use crate::replica;
 use crate::time::Timestamp;
 use crate::transaction::Context;
 
@@ -22,6 +23,8 @@ use crate::transaction::Context;
 pub struct Machine {
     pub(super) state: State,
     pub(super) requests: RequestTable,
+    /// `None` before [`Formats::V0_4`].
+    pub(super) replica_hash: Option<u64>,
 }
 
 impl Machine {
@@ -142,19 +145,25 @@ impl MemoryMachine for Machine {
     type View = State;
 
     fn apply(&mut self, entry: &Entry<Command>) -> Vec<Reply> {
-        let before = cfg!(debug_assertions).then(|| self.state.clone());
+        let before = self.state.clone();
         self.state.clock = self.state.clock.max(entry.now);
         self.state.revision = self.state.revision.max(entry.index);
         self.requests.expire(self.state.clock);
         let cx = Context { clock: self.state.clock, index: entry.index, term: entry.term };
         let reply: Vec<CachedReply> =
             entry.commands.iter().map(|submitted| self.apply_once(cx, submitted)).collect();
-        debug_assert_eq!(
-            before.map_or(Ok(()), |before| control_step(&before, &self.state)),
-            Ok(()),
-            "an entry broke the control state"
-        );
+        debug_assert_eq!(control_step(&before, &self.state), Ok(()), "an entry broke the control state");
+
+        if self.state.formats >= Formats::V0_4 {
+            let effects = effects::hash(&before, &self.state);
+            self.replica_hash = Some(replica::roll(self.replica_hash.unwrap_or(0), entry.index, effects));
+        }
+
         reply.iter().map(|reply| reply.to_reply(&self.state)).collect()
+    }
+
+    fn replica_hash(&self) -> Option<u64> {
+        self.replica_hash
     }
 
     fn view(&self) -> State {
@@ -162,12 +171,11 @@ impl MemoryMachine for Machine {
     }
 
     fn encode(&self) -> Vec<u8> {
-        encode_snapshot(&self.state, &self.requests)
+        encode_snapshot(&self.state, &self.requests, self.replica_hash)
     }
 
     fn decode(bytes: Bytes) -> Result<Self, CodecError> {
-        let (state, requests) = decode_snapshot(bytes)?;
-        Ok(Self { state, requests })
+        decode_snapshot(bytes)
     }
 }
 

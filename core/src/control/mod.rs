@@ -9,6 +9,7 @@ mod breakers;
 mod command;
 mod database;
 mod decisions;
+mod effects;
 mod formats;
 mod incidents;
 mod job_command;

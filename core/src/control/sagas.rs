@@ -43,6 +43,8 @@ impl State {
 /// Notes that deliveries begin again after a restore or a recovery.
 pub(super) fn record_restored(state: &mut State) {
     if state.formats >= Formats::V0_4 {
+        state.restored_at = Some(state.clock);
+
         let sagas = state.sagas.open().values().chain(state.sagas.ended().values());
         state.restored_sagas =
             sagas.filter(|saga| saga.was_restored).map(|saga| (saga.id, state.clock)).collect();

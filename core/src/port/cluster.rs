@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use super::ProposeError;
 use crate::control::{Formats, RestoreHold};
 use crate::id::NodeId;
+use crate::replica::Divergence;
 use crate::time::Timestamp;
 
 /// One of the replicated groups of a node. `control` always exists; `messages` only where the nodes themselves keep the
@@ -59,6 +60,8 @@ pub struct GroupStatus {
     pub learners: Vec<NodeId>,
     /// On the leader: the followers that get a snapshot, or that answer and do not catch up.
     pub catching_up: Vec<CatchUp>,
+    /// Set while this node's replica differs from another, and no majority agrees with it.
+    pub divergence: Option<Divergence>,
 }
 
 /// A follower that is behind.
@@ -212,6 +215,8 @@ pub struct Check {
 impl Check {
     /// The name of the check with which a leader reports followers that do not catch up.
     pub const REPLICATION: &'static str = "replication";
+    /// The name of the check with which a node reports that its replica differs from the others.
+    pub const REPLICAS: &'static str = "replicas";
     /// The name of the check of the certificate that a node presents to other nodes.
     pub const RAFT_CERTIFICATE: &'static str = "raft_certificate";
     /// The name of the check of the certificate that a node presents to clients.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::{Command, Reply, Submitted};
+use crate::replica::ReplicaHash;
 use crate::time::Timestamp;
 
 /// One committed log entry.
@@ -119,6 +120,10 @@ pub trait StateMachine: Send + 'static {
         mark: AppliedMark,
     ) -> impl Future<Output = Result<Vec<Vec<Self::Reply>>, StateMachineError>> + Send;
 
+    /// The [rolling hash](crate::replica) after each entry of the last call of [`Self::apply`]. After a start or
+    /// [`Self::install`], that of the stored state. Empty while the machine keeps no hash.
+    fn hashes(&self) -> &[ReplicaHash];
+
     /// Begins to make the applied entries survive a power loss. No entry is applied during this call, so leave all waiting for
     /// the disk to the returned future.
     fn begin_checkpoint(&mut self) -> impl Future<Output = Result<Checkpoint, StateMachineError>> + Send;
@@ -154,6 +159,10 @@ pub trait MemoryMachine: Default + Send + 'static {
 
     /// Applies one entry: one reply for each command. Cannot fail; a refusal is a reply.
     fn apply(&mut self, entry: &Entry<Self::Command>) -> Vec<Self::Reply>;
+    /// The [rolling hash](crate::replica) of the applied entries, if the machine keeps one. It is part of the encoded state.
+    fn replica_hash(&self) -> Option<u64> {
+        None
+    }
     /// The state as readers see it.
     fn view(&self) -> Self::View;
     /// The whole state, in versioned envelopes.

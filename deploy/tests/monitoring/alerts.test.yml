@@ -330,6 +330,19 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "A node answers, but does not catch up: `message-hub cluster status` says why"}
 
+  - name: A replica that has diverged is an alert
+    interval: 1m
+    input_series:
+      - series: hub_raft_replicas_differ{job="message-hub", instance="a", group="messages"}
+        values: 0 1 1 1 0
+    alert_rule_test:
+      - {alertname: MessageHubReplicasDiffer, eval_time: 0m, exp_alerts: []}
+      - alertname: MessageHubReplicasDiffer
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: message-hub, instance: a, group: messages}
+            exp_annotations: {summary: "The replica of `messages` on a has diverged: see `message-hub overview`"}
+
   - name: A data loss is an alert until it is acknowledged
     interval: 1m
     input_series:

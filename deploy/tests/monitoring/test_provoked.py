@@ -6,9 +6,11 @@ import json
 import os
 import shutil
 import signal
+import sqlite3
 import subprocess
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -183,6 +185,26 @@ def test_a_follower_that_cannot_store_its_snapshot(tmp_path: Path) -> None:
 
         follower.signal(signal.SIGCONT)
         fires(watcher, "MessageHubFollowerStuck")
+
+
+def test_a_replica_that_has_lost_a_row(tmp_path: Path) -> None:
+    with cluster(tmp_path, [{}, {}]) as (leader, follower), watching(tmp_path / "watching", [follower]) as watcher:
+        command(leader, "services", "register", "search", f"http://{nowhere()}")
+        message = {"sender_service": "shop", "target_service": "search", "message_type": "made", "content": 1}
+        headers = {"Content-Type": "application/json", "Idempotency-Key": "once"}
+        url = f"http://{leader.rest}/api/v1/messages"
+        request = urllib.request.Request(url, json.dumps(message).encode(), headers)
+        urllib.request.urlopen(request, timeout=30).close()
+
+        def lose_key() -> bool:
+            # A list commits what the node has applied.
+            command(follower, "messages", "list")
+            with closing(sqlite3.connect(follower.data / "messages/db/messages-0.db")) as database, database:
+                return database.execute("DELETE FROM idempotency").rowcount == 1
+
+        until("the follower has lost the key", lose_key)
+        urllib.request.urlopen(request, timeout=30).close()
+        fires(watcher, "MessageHubReplicasDiffer", group="messages")
 
 
 def test_nodes_that_die(nodes: list[Node], prometheus: Prometheus) -> None:

@@ -144,6 +144,7 @@ impl<M: StateMachine> GroupAdmin for GroupControl<M> {
             voters: status.voters,
             learners: status.learners,
             catching_up: self.0.catching_up(),
+            divergence: self.0.divergence(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{CatchUp, Clock, Leadership, PendingSnapshot, ReadError, Stamper, StateMachine};
+use hub_core::replica::{Divergence, ReplicaComparison};
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -59,6 +60,7 @@ pub(crate) struct Core<M: StateMachine> {
     pub(super) snapshots: SnapshotReceiver,
     pub(super) log_closed: Mutex<Option<oneshot::Receiver<()>>>,
     pub(super) vote_hold: Arc<VoteHold>,
+    pub(super) replicas: Arc<Mutex<ReplicaComparison>>,
 }
 
 /// A replicated group over the state machine `M`. Cheap to clone.
@@ -101,6 +103,7 @@ impl<M: StateMachine> Group<M> {
         let parts = AdapterParts::new(Arc::clone(&metrics), options.snapshot_dir.clone(), log.fault());
         let running = Arc::clone(&parts.running);
         let members = Arc::clone(&parts.members);
+        let replicas = Arc::clone(&parts.replicas);
         let adapter = Adapter::open(Box::new(Encoded(machine)), parts).await;
         let (adapter, applied) =
             adapter.map_err(|source| OpenError::Io { path: options.snapshot_dir.clone(), source })?;
@@ -162,6 +165,7 @@ impl<M: StateMachine> Group<M> {
             followers,
             log_closed: Mutex::new(Some(log_closed)),
             vote_hold,
+            replicas,
             metrics,
             options,
         });
@@ -204,6 +208,12 @@ impl<M: StateMachine> Group<M> {
     #[must_use]
     pub fn catching_up(&self) -> Vec<CatchUp> {
         self.core.followers.catching_up(self.core.clock.instant())
+    }
+
+    /// Set while this node's replica differs from another, and no majority agrees with it.
+    #[must_use]
+    pub fn divergence(&self) -> Option<Divergence> {
+        self.core.divergence()
     }
 
     /// The [snapshot](StateMachine::snapshot) of this node's state machine.
@@ -421,6 +431,7 @@ impl From<&GroupStatus> for pb::GroupStatus {
             snapshot_index: status.snapshot_index,
             voters: status.voters.iter().map(|node| node.0).collect(),
             learners: status.learners.iter().map(|node| node.0).collect(),
+            replica: None,
         }
     }
 }

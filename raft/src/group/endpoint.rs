@@ -249,6 +249,11 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
     }
 
     fn status(&self) -> pb::GroupStatus {
-        (&Self::status(self)).into()
+        let status = Self::status(self);
+        pb::GroupStatus { replica: self.replica_report(&status.voters), ..(&status).into() }
+    }
+
+    fn compare_replica(&self, node: NodeId, report: pb::ReplicaReport) {
+        self.handle_replica_report(node, report);
     }
 }

@@ -14,6 +14,7 @@ mod log_regression_tests;
 mod proposal;
 mod proposal_queue;
 mod read;
+mod replicas;
 mod shutdown;
 #[cfg(test)]
 mod stuck_follower_tests;

@@ -56,6 +56,8 @@ pub(crate) trait GroupEndpoint: Send + Sync {
     /// Tells a node that has started how far its log must reach.
     async fn recall(&self, node: NodeId) -> Result<pb::RecallReply, Status>;
     fn status(&self) -> pb::GroupStatus;
+    /// Takes the report that came with another node's status.
+    fn compare_replica(&self, node: NodeId, report: pb::ReplicaReport);
 }
 
 /// Handles requests to join.

@@ -12,6 +12,7 @@ use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use hub_core::codec::CodecError;
 use hub_core::error::code;
 use hub_core::port::{AppliedMark, PendingSnapshot, SnapshotFile, SnapshotReader, StateMachineError};
+use hub_core::replica::ReplicaComparison;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use parking_lot::Mutex;
 use prost::Message;
@@ -45,6 +46,8 @@ pub(crate) struct AdapterParts {
     pub(crate) fault: FirstFault,
     /// Receives the members of the group.
     pub(crate) members: Arc<Mutex<StoredMembership>>,
+    /// Receives the hashes of the applied entries.
+    pub(crate) replicas: Arc<Mutex<ReplicaComparison>>,
 }
 
 /// Lets openraft share the adapter between threads even if the machine is not `Sync`. The machine is accessed only through
@@ -82,6 +85,7 @@ impl Adapter {
             .finish()
             .await?;
         let (applied, watch) = watch::channel(applied);
+        parts.replicas.lock().record(machine.hashes());
         let machine = Exclusive(Mutex::new(machine));
         parts.publish_membership(&membership);
         Ok((Self { machine, parts, applied, membership, latest, open_snapshot: Arc::default() }, watch))
@@ -100,6 +104,7 @@ impl Adapter {
         let applied = self.machine.get().apply(entries, mark).await;
         let ApplyOutput { replies, skipped } = applied.map_err(|error| self.parts.apply_error(error))?;
         self.parts.metrics.skipped.inc_by(skipped);
+        self.parts.replicas.lock().record(self.machine.get().hashes());
         self.applied.send_replace(Some(last));
         for (responder, replies) in responders.into_iter().zip(replies) {
             if let Some(responder) = responder {
@@ -138,7 +143,14 @@ impl Adapter {
 impl AdapterParts {
     /// The parts of a group whose members are unknown.
     pub(crate) fn new(metrics: Arc<GroupMetrics>, snapshot_dir: PathBuf, fault: FirstFault) -> Self {
-        Self { metrics, running: Arc::default(), snapshot_dir, fault, members: Arc::default() }
+        Self {
+            metrics,
+            running: Arc::default(),
+            snapshot_dir,
+            fault,
+            members: Arc::default(),
+            replicas: Arc::default(),
+        }
     }
 
     fn publish_membership(&self, membership: &StoredMembership) {
@@ -238,6 +250,7 @@ impl RaftStateMachine<C> for Adapter {
 
         self.membership = meta.last_membership.clone();
         self.parts.publish_membership(&self.membership);
+        self.parts.replicas.lock().record(self.machine.get().hashes());
         self.latest.advance(meta.clone());
         self.applied.send_replace(meta.last_log_id);
         self.parts.metrics.snapshots_installed.inc();

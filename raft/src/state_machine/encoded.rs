@@ -8,6 +8,7 @@ use hub_core::codec::{CodecError, Reply, decode_batch};
 use hub_core::port::{
     AppliedMark, Checkpoint, Entry, PendingSnapshot, SnapshotFile, StateMachine, StateMachineError,
 };
+use hub_core::replica::ReplicaHash;
 use hub_core::time::Timestamp;
 
 use crate::type_config::Replies;
@@ -49,6 +50,7 @@ pub(crate) trait EncodedMachine: Send {
         entries: Vec<EncodedEntry>,
         mark: AppliedMark,
     ) -> BoxFuture<'_, Result<ApplyOutput, ApplyError>>;
+    fn hashes(&self) -> &[ReplicaHash];
     fn begin_checkpoint(&mut self) -> BoxFuture<'_, Result<Checkpoint, StateMachineError>>;
     fn snapshot(&self) -> PendingSnapshot;
     fn install(&mut self, file: SnapshotFile) -> BoxFuture<'_, Result<(), StateMachineError>>;
@@ -131,6 +133,10 @@ impl<M: StateMachine> EncodedMachine for Encoded<M> {
         mark: AppliedMark,
     ) -> BoxFuture<'_, Result<ApplyOutput, ApplyError>> {
         self.apply_all(entries, mark).boxed()
+    }
+
+    fn hashes(&self) -> &[ReplicaHash] {
+        self.0.hashes()
     }
 
     fn begin_checkpoint(&mut self) -> BoxFuture<'_, Result<Checkpoint, StateMachineError>> {

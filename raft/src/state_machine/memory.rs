@@ -12,6 +12,7 @@ use hub_core::port::{
     AppliedMark, Checkpoint, Entry, MemoryMachine, PendingSnapshot, SnapshotFile, SnapshotReader,
     StateMachine, StateMachineError,
 };
+use hub_core::replica::ReplicaHash;
 use tokio::sync::{Mutex, watch};
 
 use super::snapshot_format;
@@ -46,7 +47,8 @@ impl MemoryOptions {
         let (states, follow) = watch::channel(machine.view());
         let saved = Arc::new(Mutex::new((!mark.opaque.is_empty()).then(|| mark.clone())));
         let dir = self.dir.into();
-        let state = MemoryState { machine, mark, saved, is_closed: false, dir, views, states };
+        let hashes = Vec::from_iter(hash_at(&machine, mark.index));
+        let state = MemoryState { machine, mark, hashes, saved, is_closed: false, dir, views, states };
         Ok((state, View { published: view, states: follow }))
     }
 }
@@ -55,6 +57,10 @@ fn load<M: MemoryMachine>(bytes: Bytes) -> Result<(M, AppliedMark), String> {
     let (mark, body) = snapshot_format::decode(bytes).map_err(|error| error.to_string())?;
     let machine = M::decode(body).map_err(|error| error.to_string())?;
     Ok((machine, mark))
+}
+
+fn hash_at(machine: &impl MemoryMachine, index: u64) -> Option<ReplicaHash> {
+    machine.replica_hash().map(|value| ReplicaHash { index, value })
 }
 
 struct Published<V> {
@@ -66,6 +72,7 @@ struct Published<V> {
 pub struct MemoryState<M: MemoryMachine> {
     machine: M,
     mark: AppliedMark,
+    hashes: Vec<ReplicaHash>,
     /// The mark of the stored state. Locked while the file is written, so that an older state never replaces a newer one.
     saved: Arc<Mutex<Option<AppliedMark>>>,
     /// Nothing may be written any more, because the folder may be opened again.
@@ -180,10 +187,20 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
         entries: Vec<Entry<M::Command>>,
         mark: AppliedMark,
     ) -> Result<Vec<Vec<M::Reply>>, StateMachineError> {
-        let replies = entries.iter().map(|entry| self.machine.apply(entry)).collect();
+        let mut replies = Vec::with_capacity(entries.len());
+        self.hashes.clear();
+        for entry in &entries {
+            replies.push(self.machine.apply(entry));
+            self.hashes.extend(hash_at(&self.machine, entry.index));
+        }
+
         self.mark = mark;
         self.publish();
         Ok(replies)
+    }
+
+    fn hashes(&self) -> &[ReplicaHash] {
+        &self.hashes
     }
 
     async fn begin_checkpoint(&mut self) -> Result<Checkpoint, StateMachineError> {
@@ -231,6 +248,7 @@ impl<M: MemoryMachine + Clone> StateMachine for MemoryState<M> {
             Ok(Ok(loaded))
         });
         let (machine, mark) = read.await?.map_err(StateMachineError::Corrupt)?;
+        self.hashes = Vec::from_iter(hash_at(&machine, mark.index));
         self.machine = machine;
         self.mark = mark;
         self.publish();

@@ -14,6 +14,7 @@ use hub_core::time::Timestamp;
 use sqlx::{ConnectOptions as _, Connection as _};
 use tokio::sync::Mutex;
 
+use super::apply::CacheLimits;
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
@@ -97,7 +98,9 @@ impl Compactor {
         pending_compaction::clear(&mut connection).await?;
         connection.close().await.map_err(DbError::sql(DURING))?;
 
-        let writer = Writer::open(&path, FreeBytes::default(), DamagedMessages::default()).await?;
+        let writer =
+            Writer::open(&path, CacheLimits::default(), FreeBytes::default(), DamagedMessages::default())
+                .await?;
         let start_index = writer.pause().await?.state.mark().index;
         let copy = CompactedCopy { live: self.clone(), writer, spool, start_index, file };
 

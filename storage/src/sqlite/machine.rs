@@ -7,9 +7,11 @@ use hub_core::port::{
     AppliedMark, Checkpoint, Entry, PendingSnapshot, SnapshotFile, SnapshotReader, StateMachine,
     StateMachineError,
 };
+use hub_core::replica::ReplicaHash;
 use sqlx::Connection;
 use tokio::sync::Mutex;
 
+use super::apply::CacheLimits;
 use super::command::{Command, Reply};
 use super::compaction::Compactor;
 use super::damaged::DamagedMessages;
@@ -38,6 +40,7 @@ pub struct SqliteMachine {
     folder: Arc<Mutex<DatabaseFolder>>,
     mark: AppliedMark,
     feed: Arc<Feed>,
+    hashes: Vec<ReplicaHash>,
     reader: Reader,
     pin: SharedPin,
 }
@@ -45,15 +48,29 @@ pub struct SqliteMachine {
 impl Options {
     /// Opens or creates the database, and checks it. Applied entries are reported to `feed`.
     pub async fn open(self, feed: Arc<Feed>) -> Result<SqliteMachine, DbError> {
+        self.open_with_cache(feed, CacheLimits::default()).await
+    }
+
+    /// Like [`Self::open`], with other limits than the default.
+    pub async fn open_with_cache(
+        self,
+        feed: Arc<Feed>,
+        cache: CacheLimits,
+    ) -> Result<SqliteMachine, DbError> {
         let folder = DatabaseFolder::open(&self.folder)?;
         let free_bytes = FreeBytes::default();
         let damaged = DamagedMessages::default();
-        let writer = Writer::open(&folder.database(), free_bytes.clone(), damaged.clone()).await?;
-        let mark = writer.pause().await?.state.mark().clone();
+        let writer = Writer::open(&folder.database(), cache, free_bytes.clone(), damaged.clone()).await?;
+
+        let paused = writer.pause().await?;
+        let mark = paused.state.mark().clone();
+        let hashes = Vec::from_iter(paused.state.replica_hash());
+        drop(paused);
+
         let link = Some((writer.clone(), free_bytes, damaged));
         let reader = Reader::open(&folder.database(), self.readers.max(1), link);
         let folder = Arc::new(Mutex::new(folder));
-        Ok(SqliteMachine { writer, folder, mark, feed, reader, pin: SharedPin::default() })
+        Ok(SqliteMachine { writer, folder, mark, feed, hashes, reader, pin: SharedPin::default() })
     }
 }
 
@@ -95,6 +112,7 @@ impl SqliteMachine {
         self.reader.switch(&path).close().await;
         old.close().await.map_err(DbError::sql("closing the replaced database"))?;
         self.mark = paused.state.mark().clone();
+        self.hashes = Vec::from_iter(paused.state.replica_hash());
         self.pin = SharedPin::default();
         folder.clean()?;
         paused.state.end_step();
@@ -127,10 +145,15 @@ impl StateMachine for SqliteMachine {
         mark: AppliedMark,
     ) -> Result<Vec<Vec<Reply>>, StateMachineError> {
         self.ensure_intact()?;
-        let (replies, effects) = self.writer.apply(self.feed.node(), entries, &mark).await?;
+        let (replies, mut effects) = self.writer.apply(self.feed.node(), entries, &mark).await?;
         self.mark = mark;
+        self.hashes = std::mem::take(&mut effects.hashes);
         self.feed.publish(effects);
         Ok(replies)
+    }
+
+    fn hashes(&self) -> &[ReplicaHash] {
+        &self.hashes
     }
 
     async fn begin_checkpoint(&mut self) -> Result<Checkpoint, StateMachineError> {

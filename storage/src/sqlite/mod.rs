@@ -35,6 +35,7 @@ mod wal_checkpoint;
 mod write_connection;
 mod writer;
 
+pub use apply::CacheLimits;
 pub use backup::NeededHistory;
 pub use command::{Command, Reply};
 pub use compaction::{CompactedCopy, Compactor};

@@ -17,11 +17,14 @@ use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Message, QueueStats, Record, Summary};
 use hub_core::port::{AppliedMark, Checkpoint, Entry};
+use hub_core::replica::ReplicaHash;
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::apply::{self, BacklogSize, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
+use super::apply::{
+    self, BacklogSize, CacheLimits, Effects, MachineState, MessageLocations, WorkingSet, initial_summary,
+};
 use super::changes::ChangeSet;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
@@ -97,6 +100,7 @@ impl Writer {
     /// Opens or creates the database, and checks it.
     pub(super) async fn open(
         path: &Path,
+        cache: CacheLimits,
         free_bytes: FreeBytes,
         damaged: DamagedMessages,
     ) -> Result<Self, DbError> {
@@ -111,7 +115,7 @@ impl Writer {
             connection: connection.clone(),
             mark,
             machine,
-            set: WorkingSet::default(),
+            set: WorkingSet::new(cache),
             transaction: None,
             applied_batches: Arc::clone(&applied_batches),
             poisoned: false,
@@ -391,7 +395,7 @@ impl Writer {
     /// Like [`Self::commit`], for a repair or a copy, which may change any row.
     pub(super) async fn pause(&self) -> Result<PausedWriter, DbError> {
         let mut paused = self.commit().await?;
-        paused.state.set = WorkingSet::default();
+        paused.state.set.clear();
         Ok(paused)
     }
 }
@@ -399,6 +403,10 @@ impl Writer {
 impl State {
     pub(super) const fn mark(&self) -> &AppliedMark {
         &self.mark
+    }
+
+    pub(super) fn replica_hash(&self) -> Option<ReplicaHash> {
+        self.machine.replica_hash.map(|value| ReplicaHash { index: self.mark.index, value })
     }
 
     /// Fails if an earlier step did not end.

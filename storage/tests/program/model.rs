@@ -1,5 +1,5 @@
 //! Compares the SQLite state machine with a simple in-memory model that shares no code with it, and with itself when the same
-//! entries are applied in different batches: every node must hold the same rows.
+//! entries are applied in different batches: every node must hold the same rows and the same hash, whatever it has cached.
 
 mod support;
 
@@ -12,7 +12,7 @@ use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{Fingerprint, Record, Summary};
 use hub_core::port::{AppliedMark, Clock, Entry, Stamper, StateMachine, Submitted};
 use hub_core::time::Timestamp;
-use hub_storage::sqlite::{Command, Feed, Options, Reply, SqliteMachine};
+use hub_storage::sqlite::{CacheLimits, Command, Feed, Options, Reply, SqliteMachine};
 use hub_storage::suite::{ManualClock, TestSlots};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -21,10 +21,14 @@ use support::dump::{dump, read_state};
 use support::invariants::check_invariants;
 use support::model::Model;
 
-async fn machine(folder: &std::path::Path, slots: Arc<TestSlots>) -> (SqliteMachine, Arc<Feed>) {
+async fn machine(
+    folder: &std::path::Path,
+    slots: Arc<TestSlots>,
+    cache: CacheLimits,
+) -> (SqliteMachine, Arc<Feed>) {
     let feed = Feed::new(NodeId(1), slots);
     let options = Options { folder: folder.to_owned(), readers: 1 };
-    (options.open(feed.clone()).await.unwrap(), feed)
+    (options.open_with_cache(feed.clone(), cache).await.unwrap(), feed)
 }
 
 fn mark(index: u64) -> AppliedMark {
@@ -53,7 +57,7 @@ async fn check_against_model(
     let folder = tempfile::tempdir().unwrap();
     let clock = ManualClock::default();
     let slots = Arc::new(TestSlots::default());
-    let (mut machine, feed) = machine(folder.path(), slots.clone()).await;
+    let (mut machine, feed) = machine(folder.path(), slots.clone(), CacheLimits::default()).await;
     let mut model = Model::default();
     let mut world = CommandGenerator::default();
     let mut entries = Vec::new();
@@ -107,30 +111,54 @@ async fn summaries(machine: &SqliteMachine, entries: &[Entry<Command>]) -> HashM
     machine.reader().summaries(&ids).await.unwrap()
 }
 
-/// Applies the same entries in batches of these sizes. Without `restarts`, changes stay in memory for as long as they can.
+/// How another node applies the same entries.
+#[derive(Clone, Debug)]
+struct Replica {
+    batch_sizes: Vec<usize>,
+    cache: CacheLimits,
+    /// Whether it looks for due messages after each batch, in turn. That changes what it has cached.
+    reads: Vec<bool>,
+    restarts: bool,
+}
+
+fn tiny_caches() -> impl Strategy<Value = CacheLimits> {
+    (0_usize..4, 1_usize..5, 0_usize..5, 0_u64..100).prop_map(
+        |(delayed_changes, write_threshold, clean_messages, clean_bytes)| CacheLimits {
+            delayed_changes,
+            write_threshold,
+            clean_messages,
+            clean_bytes,
+        },
+    )
+}
+
 async fn apply_in_batches(
     entries: &[Entry<Command>],
     all_replies: &[Vec<Vec<Reply>>],
-    sizes: &[usize],
-    restarts: bool,
+    replica: &Replica,
 ) -> Result<String, TestCaseError> {
     let folder = tempfile::tempdir().unwrap();
-    let (mut other, _) = machine(folder.path(), Arc::default()).await;
+    let (mut other, _) = machine(folder.path(), Arc::default(), replica.cache).await;
     let mut rest = entries;
-    let mut sizes = sizes.iter().cycle();
+    let mut sizes = replica.batch_sizes.iter().cycle();
+    let mut reads = replica.reads.iter().cycle();
     let mut replies = Vec::new();
     while !rest.is_empty() {
         let (portion, more) = rest.split_at(*sizes.next().unwrap_or(&1).min(&rest.len()));
         let last = portion.last().map_or(0, |entry| entry.index);
         replies.extend(other.apply(portion.to_vec(), mark(last)).await.unwrap());
         rest = more;
-        if restarts && last % 3 == 0 {
+
+        if reads.next() == Some(&true) {
+            other.reader().due(portion[0].now).await.unwrap();
+        }
+        if replica.restarts && last % 3 == 0 {
             // A restart in the middle changes nothing.
             let before = records(&other, entries).await;
             let summaries_before = summaries(&other, entries).await;
             other.close().await.unwrap();
             drop(other);
-            (other, _) = machine(folder.path(), Arc::default()).await;
+            (other, _) = machine(folder.path(), Arc::default(), replica.cache).await;
             prop_assert_eq!(other.applied(), mark(last));
             prop_assert_eq!(
                 summaries_before,
@@ -155,13 +183,22 @@ proptest! {
     })]
 
     #[test]
-    fn the_machine_does_what_the_model_does(all in ops(70), sizes in prop::collection::vec(1_usize..9, 1..6)) {
+    fn the_machine_does_what_the_model_does(
+        all in ops(70),
+        batch_sizes in prop::collection::vec(1_usize..9, 1..6),
+        cache in tiny_caches(),
+        reads in prop::collection::vec(any::<bool>(), 1..6),
+    ) {
+        // Changes stay in memory for as long as they can.
+        let quiet = Replica { batch_sizes, cache: CacheLimits::default(), reads: Vec::new(), restarts: false };
+        let replicas = [Replica { restarts: true, ..quiet.clone() }, Replica { cache, reads, ..quiet.clone() }, quiet];
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (entries, all_replies, rows) = check_against_model(&all, |_| {}).await?;
-            for restarts in [true, false] {
-                let other = apply_in_batches(&entries, &all_replies, &sizes, restarts).await?;
-                prop_assert_eq!(&other, &rows, "rows in other portions, with restarts: {}", restarts);
+            for replica in &replicas {
+                let other = apply_in_batches(&entries, &all_replies, replica).await?;
+                prop_assert_eq!(&other, &rows, "rows of {:?}", replica);
             }
             Ok(())
         })?;

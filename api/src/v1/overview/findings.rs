@@ -41,8 +41,8 @@ pub enum Severity {
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
-    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
-    /// `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
+    /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
+    /// `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
     /// `access_denied`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
@@ -276,6 +276,12 @@ fn check_finding(node: &NodeStatus, trouble: &Trouble) -> Option<Finding> {
             &command::cluster_status(),
         ));
     }
+    if trouble.check == Check::REPLICAS {
+        let explanation = format!("node {}: {}", node.id, trouble.detail);
+        let finding =
+            Finding::new("replicas_differ", Severity::Critical, explanation, &command::cluster_status());
+        return Some(Finding { node: Some(node.id.0), ..finding });
+    }
 
     let is_refused = [Check::RAFT_CERTIFICATE, Check::REST_CERTIFICATE].contains(&trouble.check.as_str());
     let severity = if trouble.failing || is_refused { Severity::Critical } else { Severity::Warning };
@@ -305,7 +311,7 @@ fn data_loss_finding(state: &State) -> Option<Finding> {
     let runs = lost_runs(state, loss);
     let forgotten = if loss.until.since(loss.since) > transaction::RETENTION {
         "; transactions that ended over a minute before the failover are not listed, and their messages may be lost, held again \
-         (the finding `unknown_transactions`), or expired as `never_released` although they were released"
+         (the finding `unknown_transactions`), or expired as `release_unknown`"
     } else {
         ""
     };

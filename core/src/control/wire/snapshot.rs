@@ -22,16 +22,16 @@ use super::{
     KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS,
     KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS,
     KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY, KIND_SNAPSHOT_REPLACED_TOPICS,
-    KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_SAGAS,
-    KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
-    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD,
+    KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA,
+    KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
 use crate::access::Revocation;
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
 use crate::control::requests::{CachedReply, RequestEntry, RequestTable};
-use crate::control::{DatabaseState, Formats, Member, OperatorDecisions, RestoreHold, State};
+use crate::control::{DatabaseState, Formats, Machine, Member, OperatorDecisions, RestoreHold, State};
 use crate::id::{InstanceId, MessageId, NodeId, RequestId, SagaId, ScheduleName, ServiceName};
 use crate::job::JobId;
 use crate::schedule::{Firing, Schedule};
@@ -214,8 +214,12 @@ fn header(state: &State, requests: &RequestTable) -> Envelope {
     Envelope::required(KIND_SNAPSHOT, 3, &HeaderV3 { second: header, transactions })
 }
 
-/// Writes the state and the remembered requests.
-pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable) -> Vec<u8> {
+/// Writes the parts of a [`Machine`].
+pub(in crate::control) fn encode_snapshot(
+    state: &State,
+    requests: &RequestTable,
+    replica_hash: Option<u64>,
+) -> Vec<u8> {
     let mut out = BytesMut::new();
     let nil = RequestId(Uuid::nil());
     header(state, requests).write(nil, &mut out);
@@ -270,6 +274,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
     if !state.restored_sagas.is_empty() {
         Envelope::required(KIND_SNAPSHOT_RESTORED_SAGAS, 1, &state.restored_sagas).write(nil, &mut out);
     }
+    if let Some(at) = state.restored_at {
+        Envelope::required(KIND_SNAPSHOT_RESTORED_AT, 1, &at).write(nil, &mut out);
+    }
     if !state.deleted_topics.is_empty() {
         Envelope::required(KIND_SNAPSHOT_DELETED_TOPICS, 1, &state.deleted_topics).write(nil, &mut out);
     }
@@ -294,6 +301,9 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
         let part = Envelope { flags: FLAG_IGNORABLE, ..Envelope::required(KIND_SNAPSHOT_ORIGINS, 1, &body) };
         part.write(nil, &mut out);
     }
+    if let Some(hash) = replica_hash {
+        Envelope::required(KIND_SNAPSHOT_REPLICA_HASH, 1, &hash).write(nil, &mut out);
+    }
     let mut remembered = requests.iter().map(|(request, remembered)| RequestV1 {
         request: request.0.as_u128(),
         fingerprint: remembered.fingerprint,
@@ -310,7 +320,7 @@ pub(in crate::control) fn encode_snapshot(state: &State, requests: &RequestTable
 }
 
 /// Reads a state of this or an earlier version.
-pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, RequestTable), CodecError> {
+pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<Machine, CodecError> {
     let (_, envelope) = Envelope::read(&mut bytes)?;
     let second = |header: HeaderV2| (header.first, header.breakers, header.breaker_defaults.into());
     let ((header, breakers, breaker_defaults), transactions) = match (envelope.kind, envelope.version) {
@@ -322,8 +332,7 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, Re
         }
         (kind, version) => return Err(CodecError::Unknown { kind, version }),
     };
-    let mut requests = RequestTable::default();
-    let mut state = State {
+    let state = State {
         cluster: header.cluster,
         clock: header.clock,
         revision: header.revision,
@@ -331,10 +340,14 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, Re
         breaker_defaults,
         ..State::default()
     };
+
+    let mut machine = Machine { state, ..Machine::default() };
     while !bytes.is_empty() {
         let (_, envelope) = Envelope::read(&mut bytes)?;
-        decode_part(&mut state, &mut requests, &envelope)?;
+        decode_part(&mut machine, &envelope)?;
     }
+
+    let Machine { state, requests, .. } = &machine;
     let counts = [
         (state.members.len(), header.members),
         (state.services.len(), header.services),
@@ -343,17 +356,15 @@ pub(in crate::control) fn decode_snapshot(mut bytes: Bytes) -> Result<(State, Re
         (state.transactions.all().len(), transactions),
     ];
     if counts.iter().all(|(found, expected)| *found as u64 == *expected) {
-        Ok((state, requests))
+        Ok(machine)
     } else {
         Err(CodecError::Truncated)
     }
 }
 
-fn decode_part(
-    state: &mut State,
-    requests: &mut RequestTable,
-    envelope: &Envelope,
-) -> Result<(), CodecError> {
+fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<(), CodecError> {
+    let Machine { state, requests, replica_hash } = machine;
+
     match (envelope.kind, envelope.version) {
         (KIND_SNAPSHOT_MEMBER, 1) => {
             let member = Member::from(decode_body::<MemberV1>(&envelope.body)?);
@@ -397,6 +408,7 @@ fn decode_part(
             state.database = decode_body::<DatabaseStateV1>(&envelope.body)?.into()
         }
         (KIND_SNAPSHOT_RESTORED_SAGAS, 1) => state.restored_sagas = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_RESTORED_AT, 1) => state.restored_at = Some(decode_body(&envelope.body)?),
         (KIND_SNAPSHOT_DELETED_TOPICS, 1) => state.deleted_topics = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_REPLACED_TOPICS, 1) => state.replaced_topics = decode_body(&envelope.body)?,
         (KIND_SNAPSHOT_PUBLICATIONS_ONLY, 1) => state.publications_only = decode_body(&envelope.body)?,
@@ -423,6 +435,7 @@ fn decode_part(
             let (service, decisions) = decode_body::<DecisionsV1>(&envelope.body)?.into_entry();
             state.decisions.insert(service, decisions);
         }
+        (KIND_SNAPSHOT_REPLICA_HASH, 1) => *replica_hash = Some(decode_body(&envelope.body)?),
         (KIND_SNAPSHOT_REQUESTS, 1) => {
             for part in decode_body::<RequestsV1>(&envelope.body)?.requests {
                 let remembered = RequestEntry {

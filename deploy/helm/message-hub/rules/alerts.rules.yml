@@ -35,7 +35,7 @@ groups:
           summary: "{{ $labels.instance }} takes no traffic: its check `{{ $labels.check }}` fails"
 
       - alert: MessageHubNodeDegraded
-        expr: hub_check_status{check!~"clock|disk|replication"} == 1
+        expr: hub_check_status{check!~"clock|disk|replicas|replication"} == 1
         for: 30m
         labels:
           severity: warning
@@ -80,6 +80,14 @@ groups:
           severity: critical
         annotations:
           summary: "A node answers, but does not catch up: `message-hub cluster status` says why"
+
+      - alert: MessageHubReplicasDiffer
+        expr: hub_raft_replicas_differ == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The replica of `{{ $labels.group }}` on {{ $labels.instance }} has diverged: see `message-hub overview`"
 
       - alert: MessageHubMessagesWait
         expr: >-

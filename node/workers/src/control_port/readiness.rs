@@ -7,6 +7,7 @@ use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{CatchUp, Check, CheckStatus, GroupStatus, Readiness};
+use hub_core::replica::Divergence;
 
 /// A node that is this many entries behind no longer counts as caught up.
 const MAX_LAG: u64 = 50_000;
@@ -67,6 +68,7 @@ pub fn readiness(facts: &ReadinessFacts) -> Readiness {
     checks.push(check("control", control_check(&facts.control, facts.is_member)));
     checks.extend(facts.messages.as_ref().map(|group| check("messages", messages_check(group))));
     checks.extend(replication_check(facts));
+    checks.extend(replicas_check(facts));
     checks.extend(facts.store.iter().cloned());
     checks.push(check("clock", clock_check(facts.clock_offset)));
     checks.push(check("drain", drain_check(facts.draining)));
@@ -185,6 +187,26 @@ fn replication_check(facts: &ReadinessFacts) -> Option<Check> {
         }
     }
     (!causes.is_empty()).then(|| check(Check::REPLICATION, (CheckStatus::Degraded, causes.join("; "))))
+}
+
+/// On a node whose replica has diverged. It keeps its traffic: if no majority agrees, that would take out all nodes.
+fn replicas_check(facts: &ReadinessFacts) -> Option<Check> {
+    let groups = [("control", Some(&facts.control)), ("messages", facts.messages.as_ref())];
+    let (group, Divergence { node, index, is_outvoted }) =
+        groups.into_iter().find_map(|(name, group)| Some((name, group?.status.divergence?)))?;
+
+    let detail = if is_outvoted {
+        format!(
+            "its replica of {group} differs from the majority's at entry {index}: stop this node, keep a copy of its data folder, \
+             and start it with an empty one"
+        )
+    } else {
+        format!(
+            "its replica of {group} differs from that of node {node} at entry {index}, and no majority agrees with either: start \
+             the nodes that are down, and empty none"
+        )
+    };
+    Some(check(Check::REPLICAS, (CheckStatus::Degraded, detail)))
 }
 
 /// The embedded store's check of the disk.

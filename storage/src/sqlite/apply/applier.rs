@@ -13,6 +13,7 @@ use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::Effects;
+use super::hash::EntryHash;
 use super::key_locks::{BacklogSize, KeyLocks};
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
@@ -50,6 +51,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) key_locks: KeyLocks,
     /// The first erasure since the file was last compacted.
     pub(in crate::sqlite) erased_since: Option<Timestamp>,
+    /// The rolling hash of the applied entries; `None` until the database has the tables of version 0.4.
+    pub(in crate::sqlite) replica_hash: Option<u64>,
 }
 
 /// How an open message ends.
@@ -77,6 +80,9 @@ pub(super) struct Applier<'a> {
     pub(super) touched_keys: BTreeSet<TargetKey>,
     /// The messages that have locked or unlocked their keys in the current entry.
     pub(super) changed_locks: BTreeSet<MessageId>,
+    /// The publications that the current entry has recorded a copy of, each with its subscriber.
+    pub(super) recorded_copies: Vec<(MessageId, ServiceName)>,
+    pub(super) entry_hash: EntryHash,
 }
 
 impl Applier<'_> {
@@ -116,14 +122,17 @@ impl Applier<'_> {
             .or_else(|| cached.state.as_ref().map(|state| state.status))
     }
 
-    /// Marks a message for a later write.
+    /// Marks a message that has changed for a later write.
     pub(super) fn mark_dirty(&mut self, id: MessageId) {
         self.set.mark_dirty(id, self.clock());
+        self.hash_message(id);
     }
 
     /// Changes an open message.
     pub(super) fn update_delivery(&mut self, id: MessageId, change: impl FnOnce(&mut DeliveryRow)) {
-        self.set.update_delivery(id, self.clock(), change);
+        if self.set.update_delivery(id, self.clock(), change) {
+            self.hash_message(id);
+        }
     }
 
     /// Ends an open message. Returns `false` and changes nothing if it is not open.
@@ -158,6 +167,7 @@ impl Applier<'_> {
             state.ordering_key = delivery.position.as_ref().map(|position| Arc::clone(&position.key));
         }
         cached.update = Some(update);
+        self.hash_message(id);
         self.effects.ended.push(id);
         self.effects.ended_bytes += delivery.bytes;
         self.touched_keys.extend(delivery.position.map(|position| (delivery.target.clone(), position.key)));
@@ -181,7 +191,10 @@ impl Applier<'_> {
             counters.depth += 1;
             counters.bytes += delivery.bytes;
         });
-        self.set.replace_delivery(delivery.id, Some(delivery), self.clock());
+
+        let id = delivery.id;
+        self.set.replace_delivery(id, Some(delivery), self.clock());
+        self.hash_message(id);
     }
 
     /// Claims an open, unclaimed message.

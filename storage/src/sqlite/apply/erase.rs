@@ -24,6 +24,7 @@ impl Applier<'_> {
         for id in &ended {
             messages::erase(session.sql(), *id, erasure.at).await?;
             self.set.mark_written(*id);
+            self.entry_hash.add("erased", *id, 0);
         }
         attempts::erase(session.sql(), &ended).await?;
         erasures::insert(session.sql(), &ended, erasure.at).await?;

@@ -272,6 +272,7 @@ impl Applier<'_> {
             accepted_at: message.created_at,
             stored_at: self.clock(),
         };
+        self.entry_hash.add("key", message.id, 0);
         self.set.keys.insert(name.clone(), row);
         self.set.new_keys.push(name);
     }

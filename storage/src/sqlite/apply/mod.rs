@@ -6,6 +6,7 @@ mod applier;
 mod backfill;
 mod claim;
 mod erase;
+mod hash;
 mod held;
 mod index;
 mod insert;
@@ -26,9 +27,11 @@ use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, Entry, SweepReport};
+use hub_core::replica::ReplicaHash;
 use hub_core::time::Timestamp;
 
 use self::applier::Applier;
+use self::hash::EntryHash;
 use super::command::{Command, Item, Reply};
 use super::database;
 use super::error::DbError;
@@ -37,6 +40,7 @@ use super::write_connection::WriteConnection;
 pub(super) use applier::MachineState;
 pub(super) use key_locks::{BacklogSize, KeyLocks};
 pub(super) use overlay::{MessageLocations, initial_summary};
+pub use working_set::CacheLimits;
 pub(super) use working_set::WorkingSet;
 
 /// The effects of applied entries on the delivery queue of this node.
@@ -58,6 +62,8 @@ pub(super) struct Effects {
     pub(super) ended_bytes: u64,
     /// The highest term applied.
     pub(super) term: u64,
+    /// The rolling hash after each entry.
+    pub(super) hashes: Vec<ReplicaHash>,
 }
 
 /// The claims that one request got.
@@ -113,6 +119,8 @@ pub(super) async fn entries(
         effects: Effects::default(),
         touched_keys: BTreeSet::new(),
         changed_locks: BTreeSet::new(),
+        recorded_copies: Vec::new(),
+        entry_hash: EntryHash::default(),
     };
     applier.load(&entries).await?;
     let mut replies = Vec::with_capacity(entries.len());
@@ -173,14 +181,17 @@ pub(super) async fn entries(
                 }
                 Command::Erase(erasure) => Reply::Statuses(applier.erase(erasure).await?),
                 Command::RecordCopy { publication, subscriber } => {
-                    applier.record_copy(publication, &subscriber).await?;
+                    applier.recorded_copies.push((publication, subscriber));
                     Reply::Settled(Vec::new())
                 }
                 Command::DropDeadLetters(ids) => Reply::Settled(applier.drop_dead_letters(ids).await?),
             });
         }
+
+        applier.write_recorded_copies().await?;
         applier.write_key_locks().await?;
         applier.promote_heads().await?;
+        applier.roll_hash(entry.index);
         replies.push(entry_replies);
     }
     Ok((replies, applier.effects))

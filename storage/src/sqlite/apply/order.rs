@@ -54,6 +54,7 @@ impl Applier<'_> {
         let lock =
             KeyLock { id: head.id, key, attempt, bytes: head.bytes, locked_at: self.clock(), expires_at };
 
+        self.entry_hash.add("locked", head.id, 0);
         self.machine.key_locks.insert(lock);
         self.changed_locks.insert(head.id);
     }
@@ -61,6 +62,7 @@ impl Applier<'_> {
     /// Returns the key that waited for this message, if any did.
     pub(super) fn unlock_key(&mut self, id: MessageId) -> Option<TargetKey> {
         let KeyLock { key, .. } = self.machine.key_locks.remove(id)?;
+        self.entry_hash.add("unlocked", id, 0);
         self.changed_locks.insert(id);
         self.touched_keys.insert(key.clone());
         Some(key)

@@ -140,6 +140,7 @@ impl Applier<'_> {
 
         for (_, id) in old {
             self.set.remove(*id);
+            self.entry_hash.add("deleted", *id, 0);
         }
         Ok(())
     }
@@ -181,6 +182,8 @@ impl Applier<'_> {
             .execute(self.connection.transaction().await?.sql())
             .await
             .map_err(DbError::sql("deleting old idempotency keys"))?;
+
+        self.entry_hash.add_count("deleted keys", done.rows_affected());
         Ok(usize::try_from(done.rows_affected()).unwrap_or(usize::MAX))
     }
 }

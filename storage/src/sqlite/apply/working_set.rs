@@ -20,13 +20,25 @@ use crate::sqlite::table::messages::{MessageState, PendingInsert, RowUpdate};
 
 /// How long the change of an open message waits for its end, in the time of the entries.
 const WRITE_DELAY: Duration = Duration::from_millis(200);
-/// Maximum number of changes that wait like this.
-const MAX_DELAYED_CHANGES: usize = 8_192;
-/// With this many changes that no longer wait, it is time to write them. An entry that reads the database waits for the write.
-const WRITE_THRESHOLD: usize = 256;
-/// Maximum number of open messages that stay in the set after their write, and of their bytes.
-const MAX_CLEAN_MESSAGES: usize = 8_192;
-const MAX_CLEAN_BYTES: u64 = 4 << 20;
+
+/// When a node writes its changes, and how much it caches. No result of an entry may depend on these.
+#[derive(Clone, Copy, Debug)]
+pub struct CacheLimits {
+    /// Maximum number of changes that wait for the end of their message.
+    pub delayed_changes: usize,
+    /// With this many changes that no longer wait, it is time to write them. An entry that reads the database waits for the write.
+    pub write_threshold: usize,
+    /// Maximum number of open messages that stay cached after their write.
+    pub clean_messages: usize,
+    /// Maximum size of those.
+    pub clean_bytes: u64,
+}
+
+impl Default for CacheLimits {
+    fn default() -> Self {
+        Self { delayed_changes: 8_192, write_threshold: 256, clean_messages: 8_192, clean_bytes: 4 << 20 }
+    }
+}
 
 /// One message of the working set.
 #[derive(Debug, Default)]
@@ -103,6 +115,7 @@ impl CachedMessage {
 /// What the set holds is newer than the database, or equal to it.
 #[derive(Default)]
 pub(in crate::sqlite) struct WorkingSet {
+    limits: CacheLimits,
     messages: HashMap<MessageId, Box<CachedMessage>>,
     pub(super) indexes: CachedIndexes,
     pub(super) keys: HashMap<ScopedKey, KeyRow>,
@@ -124,6 +137,15 @@ pub(in crate::sqlite) struct WorkingSet {
 }
 
 impl WorkingSet {
+    pub(in crate::sqlite) fn new(limits: CacheLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
+    /// Forgets everything. All changes must be committed.
+    pub(in crate::sqlite) fn clear(&mut self) {
+        *self = Self::new(self.limits);
+    }
+
     pub(super) fn get(&self, id: MessageId) -> Option<&CachedMessage> {
         self.messages.get(&id).map(Box::as_ref)
     }
@@ -192,17 +214,20 @@ impl WorkingSet {
         std::mem::replace(delivery, row)
     }
 
-    /// Changes an open message.
+    /// Changes an open message. Returns `false` if it is not open.
     pub(super) fn update_delivery(
         &mut self,
         id: MessageId,
         now: Timestamp,
         change: impl FnOnce(&mut DeliveryRow),
-    ) {
-        if let Some(row) = self.messages.get_mut(&id).and_then(|cached| cached.delivery.as_mut()) {
-            self.indexes.update(row, change);
-            self.mark_dirty(id, now);
-        }
+    ) -> bool {
+        let Some(row) = self.messages.get_mut(&id).and_then(|cached| cached.delivery.as_mut()) else {
+            return false;
+        };
+
+        self.indexes.update(row, change);
+        self.mark_dirty(id, now);
+        true
     }
 
     /// Adds an attempt to a message that has just changed.
@@ -223,13 +248,13 @@ impl WorkingSet {
         while let Some(&(id, since)) = self.dirty.get(self.writable) {
             let is_delayed = self.delivery(id).is_some_and(|row| self.indexes.is_near_head(row))
                 && now.since(since) < WRITE_DELAY
-                && self.dirty.len() - self.writable <= MAX_DELAYED_CHANGES;
+                && self.dirty.len() - self.writable <= self.limits.delayed_changes;
             if is_delayed {
                 break;
             }
             self.writable += 1;
         }
-        self.writable + self.audits.len() + self.archived.len() >= WRITE_THRESHOLD
+        self.writable + self.audits.len() + self.archived.len() >= self.limits.write_threshold
     }
 
     /// Takes the changes that no longer wait. The caller must write them before anything reads the database.
@@ -275,7 +300,7 @@ impl WorkingSet {
             }
             cached.is_dirty || cached.delivery.is_some()
         });
-        if count > MAX_CLEAN_MESSAGES || bytes > MAX_CLEAN_BYTES {
+        if count > self.limits.clean_messages || bytes > self.limits.clean_bytes {
             self.evict_clean();
         }
         self.indexes.trim();

@@ -63,10 +63,10 @@ pub(in crate::sqlite) struct SweepPreview {
 
 impl Reader {
     /// Targets with due messages (including expired leases), and when the next other message becomes due.
-    pub(in crate::sqlite) async fn due(
-        &self,
-        now: Timestamp,
-    ) -> Result<(Vec<ServiceName>, Option<Timestamp>), DbError> {
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub async fn due(&self, now: Timestamp) -> Result<(Vec<ServiceName>, Option<Timestamp>), DbError> {
         let Some(writer) = &self.writer else { return Ok((Vec::new(), None)) };
         // In this order, because a message whose claim ends in between is waiting afterwards.
         let (mut due, mut next) =

@@ -139,7 +139,7 @@ impl DeliveryRow {
 
     /// The checksum over everything that decides what happens to the message; its size does not. Stored checksums must stay
     /// valid, so a new field may count only when it is set.
-    fn checksum(&self) -> u32 {
+    pub(in crate::sqlite) fn checksum(&self) -> u32 {
         let Self {
             id,
             seq,

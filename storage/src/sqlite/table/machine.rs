@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hub_core::port::AppliedMark;
 use sqlx::SqliteConnection;
 
-use super::{assignments, backlog, key_locks, pending_compaction, retention, select_list};
+use super::{assignments, backlog, key_locks, pending_compaction, replica_hash, retention, select_list};
 use crate::sqlite::apply::MachineState;
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column;
@@ -31,9 +31,10 @@ pub(in crate::sqlite) async fn read_state(
     // A file of an earlier version lacks the table until a writer has opened it.
     let key_locks = if retention.is_some() { key_locks::load(connection).await? } else { Vec::new() }.into();
     let erased_since = if retention.is_some() { pending_compaction::read(connection).await? } else { None };
+    let replica_hash = if retention.is_some() { replica_hash::read(connection).await? } else { None };
 
     let backlog = backlog::load(connection).await?;
-    Ok((mark, MachineState { backlog, retention, key_locks, erased_since, ..machine }))
+    Ok((mark, MachineState { backlog, retention, key_locks, erased_since, replica_hash, ..machine }))
 }
 
 /// Reads the applied mark, and the state without counters.
@@ -84,7 +85,12 @@ pub(in crate::sqlite) async fn write_mark(
         retention: _,
         key_locks: _,
         erased_since: _,
+        replica_hash: hash,
     } = machine;
+
+    if let Some(hash) = hash {
+        replica_hash::write(connection, *hash).await?;
+    }
     sqlx::query(UPDATE.as_str())
         .bind(index.cast_signed())
         .bind(opaque.to_vec())

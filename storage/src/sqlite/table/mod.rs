@@ -21,6 +21,7 @@ pub(super) mod machine;
 pub(super) mod messages;
 pub(super) mod pending_compaction;
 pub(super) mod release_places;
+pub(super) mod replica_hash;
 pub(super) mod retention;
 pub(super) mod tombstones;
 

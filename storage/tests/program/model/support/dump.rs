@@ -38,12 +38,19 @@ pub(crate) async fn dump(folder: &Path) -> String {
         "held",
         "archive",
         "machine",
+        "key_locks",
+        "replica_hash",
     ] {
         let names: Vec<String> = sqlx::query_scalar("SELECT name FROM pragma_table_info(?) ORDER BY cid")
             .bind(table)
             .fetch_all(&mut connection)
             .await
             .unwrap();
+        // The tables of version 0.4 come with the first entry that needs them.
+        if names.is_empty() {
+            continue;
+        }
+
         let columns: Vec<String> = names.iter().map(|name| format!("quote({name})")).collect();
         let query = format!("SELECT {} FROM {table} ORDER BY 1, 2", columns.join(" || ',' || "));
         let query = query.replace("ORDER BY 1, 2", "ORDER BY 1");
