@@ -50,6 +50,13 @@ impl Ack {
         self.attempt.is_some_and(|attempt| attempt < current)
     }
 
+    /// Whether it also delivers a dead letter with this reason. A consumer may finish its work after the last lease has expired.
+    /// Only an ack that names its attempt does so, which keeps the change behind the formats of version 0.4.
+    #[must_use]
+    pub fn delivers_dead_letter(&self, reason: Option<&str>) -> bool {
+        self.attempt.is_some() && reason == Some(DeadReason::Exhausted.as_str())
+    }
+
     /// The row of the attempt that it ends.
     #[must_use]
     pub fn into_attempt(self, number: u32, started_at: Timestamp, now: Timestamp) -> Attempt {

@@ -68,6 +68,7 @@ pub trait ConsumerQueue: Send + Sync + 'static {
     /// [`Ack::into_attempt`]: that of the running attempt or, without a claim, a new one. Returns one outcome for each, in order.
     ///
     /// After a [late](Ack::is_late) ack, the ordering key waits for an ack that is not, or for the end of the current lease.
+    /// An ack may also [deliver a dead letter](Ack::delivers_dead_letter), as a new attempt.
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError>;
 
     /// Settles leases, as [`DeliveryQueue::settle`](super::DeliveryQueue::settle) does claims.

@@ -1,12 +1,12 @@
-//! Commands of senders and operators on a message: cancel, replay, discard. Each is one transaction on the locked rows of the
-//! message. It carries a request id, so if its outcome is unknown it can be repeated with the same result.
+//! Commands on one message: cancel, replay, discard, and the ack of a dead letter. Each is one transaction on the locked rows of
+//! the message. It carries a request id, so if its outcome is unknown it can be repeated with the same result.
 
 use std::time::{Duration, Instant};
 
-use hub_core::delivery::LEASE_EXPIRED_ERROR;
+use hub_core::delivery::{Ack, LEASE_EXPIRED_ERROR};
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{Status, Transition};
-use hub_core::port::{CancelOutcome, Clock, DeadLetterOutcome, StoreError};
+use hub_core::port::{AckOutcome, CancelOutcome, Clock, DeadLetterOutcome, StoreError};
 use sqlx::PgConnection;
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
@@ -16,6 +16,7 @@ use super::clock_offset::ClockOffset;
 use super::error::{PgError, with_deadline};
 use super::inner::Inner;
 use super::session::Isolation;
+use super::text::Charset;
 use super::{key_locks, promoter, row};
 
 /// Counts every attempt that the target may have seen, whether or not it answered.
@@ -25,7 +26,7 @@ pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_ha
      FROM deliveries d WHERE d.id = $1 FOR UPDATE";
 pub(super) const LOCK_MESSAGE: &str = "SELECT m.status, m.may_have_arrived OR EXISTS (SELECT FROM attempts a \
       WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')) AS may_have_arrived, m.last_request, \
-     m.ordering_key IS NOT NULL AS has_ordering_key, \
+     m.dead_reason, m.ordering_key IS NOT NULL AS has_ordering_key, \
      hub_millis(m.expires_at) AS expires_at, hub_millis(hub_now()) AS now FROM messages m WHERE m.id = $1 FOR UPDATE";
 
 /// Removes a claim whose lease has expired; it is unknown what its owner did. `$2` is the [`ClockOffset`], and `$3` the
@@ -67,6 +68,18 @@ pub(super) const DISCARD: &str = "WITH ended AS (UPDATE messages m SET status = 
      SELECT a.target_service, $4::int8, -1, hub_now() FROM ended a \
      ON CONFLICT (target, slot) DO UPDATE SET dead_letters = b.dead_letters + excluded.dead_letters, \
       touched_at = excluded.touched_at";
+/// The ack is a new attempt. `$5` is its reply, `$6` its error class, and `$7` the [`ClockOffset`].
+pub(super) const ACK_DEAD_LETTER: &str = "WITH ended AS (UPDATE messages m SET status = $2, processed_at = hub_now(), \
+      attempt = m.attempt + 1, dead_reason = NULL, error_message = NULL, last_request = $3 \
+      WHERE m.id = $1 RETURNING m.id, m.target_service, m.attempt), \
+     noted AS (INSERT INTO attempts (id, number, node, started_at, duration_ms, outcome, response, error_class) \
+      SELECT a.id, a.attempt, 0, hub_now() - $7::int8 * interval '1 millisecond', 0, 'delivered', $5::text, $6::text FROM ended a \
+      ON CONFLICT (id, number) DO NOTHING), \
+     alive AS (DELETE FROM endings e WHERE e.id = $1) \
+     INSERT INTO backlog AS b (target, slot, dead_letters, delivered_total, touched_at) \
+     SELECT a.target_service, $4::int8, -1, 1, hub_now() FROM ended a \
+     ON CONFLICT (target, slot) DO UPDATE SET dead_letters = b.dead_letters + excluded.dead_letters, \
+      delivered_total = b.delivered_total + excluded.delivered_total, touched_at = excluded.touched_at";
 
 /// Backoff before a retry.
 const RETRY_BACKOFF_MS: u64 = 50;
@@ -75,10 +88,11 @@ type Statement<'q> = Query<'q, sqlx::Postgres, PgArguments>;
 
 /// The command for a message.
 #[derive(Clone, Copy)]
-enum Command {
+enum Command<'a> {
     Cancel,
     Replay,
     Discard,
+    AckDeadLetter(&'a Ack),
 }
 
 /// The outcome of a command.
@@ -96,6 +110,7 @@ struct LockedMessage {
     status: Status,
     may_have_arrived: bool,
     last_request: Option<Uuid>,
+    dead_reason: Option<String>,
     has_ordering_key: bool,
     expired: bool,
     clock_offset: ClockOffset,
@@ -140,6 +155,22 @@ pub(super) async fn discard(
     execute(inner, Command::Discard, id, deadline).await.map(dead_letter_outcome)
 }
 
+/// Ends a dead letter as delivered, if the ack [may do so](Ack::delivers_dead_letter).
+pub(super) async fn ack_dead_letter(
+    inner: &Inner,
+    ack: &Ack,
+    deadline: Instant,
+) -> Result<AckOutcome, StoreError> {
+    let outcome = execute(inner, Command::AckDeadLetter(ack), ack.message, deadline).await?;
+    Ok(match dead_letter_outcome(outcome) {
+        DeadLetterOutcome::Done(_) => AckOutcome::Delivered,
+        DeadLetterOutcome::Conflict(Status::Delivered) => AckOutcome::Repeated,
+        DeadLetterOutcome::Conflict(status) => AckOutcome::Conflict(status),
+        DeadLetterOutcome::Expired => AckOutcome::Conflict(Status::Expired),
+        DeadLetterOutcome::NotFound => AckOutcome::NotFound,
+    })
+}
+
 /// Discards a dead letter, in the transaction that has inserted its successor. Returns `false` if it is none.
 pub(super) async fn replace(
     connection: &mut PgConnection,
@@ -172,20 +203,26 @@ const fn dead_letter_outcome(done: CommandOutcome) -> DeadLetterOutcome {
 
 async fn execute(
     inner: &Inner,
-    command: Command,
+    command: Command<'_>,
     id: MessageId,
     deadline: Instant,
 ) -> Result<CommandOutcome, StoreError> {
     let request = inner.ports.ids.request_id();
     let mut unknown = false;
+    let mut charset = Charset::Unicode;
     loop {
-        let fault = match try_execute(inner, command, id, request, deadline).await {
+        let fault = match try_execute(inner, charset, command, id, request, deadline).await {
             Ok(done) => {
                 if matches!((command, &done), (Command::Replay, CommandOutcome::Moved(_))) {
                     // The message is due immediately, so signal nodes that have a free slot.
                     inner.signals.notify_due([], Some(inner.ports.clock.now()));
                 }
                 return Ok(done);
+            }
+            // The database's encoding lacks a character of the reply.
+            Err(fault) if fault.is_data_exception() && charset == Charset::Unicode => {
+                charset = Charset::Ascii;
+                continue;
             }
             Err(fault) => fault,
         };
@@ -203,7 +240,8 @@ async fn execute(
 
 async fn try_execute(
     inner: &Inner,
-    command: Command,
+    charset: Charset,
+    command: Command<'_>,
     id: MessageId,
     request: RequestId,
     deadline: Instant,
@@ -215,7 +253,9 @@ async fn try_execute(
         let locked = lock_rows(connection, &*inner.ports.clock, id, deadline).await?;
         let has_ordering_key = locked.as_ref().is_some_and(|rows| rows.has_ordering_key);
         let done = match locked {
-            Some(rows) => apply(connection, command, rows, (id, request, shard.number), deadline).await?,
+            Some(rows) => {
+                apply(connection, charset, command, rows, (id, request, shard.number), deadline).await?
+            }
             None => CommandOutcome::NotFound,
         };
         Ok((done, has_ordering_key))
@@ -257,6 +297,7 @@ async fn lock_rows(
         status: row::status(&message, "status")?,
         may_have_arrived: row::get(&message, "may_have_arrived")?,
         last_request: row::get(&message, "last_request")?,
+        dead_reason: row::get(&message, "dead_reason")?,
         has_ordering_key: row::get(&message, "has_ordering_key")?,
         expired: row::optional_time(&message, "expires_at")?
             .is_some_and(|end| end <= clock_offset.to_cluster_time(database_now)),
@@ -266,7 +307,8 @@ async fn lock_rows(
 
 async fn apply(
     connection: &mut PgConnection,
-    command: Command,
+    charset: Charset,
+    command: Command<'_>,
     rows: LockedMessage,
     names: (MessageId, RequestId, i64),
     deadline: Instant,
@@ -276,7 +318,9 @@ async fn apply(
     let status = rows.open.as_ref().map_or(rows.status, |open| open.status);
     match command {
         Command::Cancel => cancel_rows(connection, rows, repeated, names, deadline).await,
-        Command::Replay | Command::Discard if repeated => Ok(CommandOutcome::Moved(status)),
+        Command::Replay | Command::Discard | Command::AckDeadLetter(_) if repeated => {
+            Ok(CommandOutcome::Moved(status))
+        }
         Command::Replay => {
             let Some(next) = status.after(Transition::Replay, false) else {
                 return Ok(CommandOutcome::Conflict(status));
@@ -304,6 +348,20 @@ async fn apply(
                 key_locks::unlock(connection, id, None, shard, deadline).await?;
             }
             Ok(CommandOutcome::Moved(next))
+        }
+        Command::AckDeadLetter(ack) => {
+            if status != Status::DeadLetter || !ack.delivers_dead_letter(rows.dead_reason.as_deref()) {
+                return Ok(CommandOutcome::Conflict(status));
+            }
+            let deliver = status_change(ACK_DEAD_LETTER, Status::Delivered, names)
+                .bind(ack.reply.as_deref().map(|reply| charset.sanitize(reply).into_owned()))
+                .bind(ack.error_class())
+                .bind(rows.clock_offset.millis());
+            execute_change(connection, deliver, deadline).await?;
+            if rows.has_ordering_key {
+                key_locks::unlock(connection, id, None, shard, deadline).await?;
+            }
+            Ok(CommandOutcome::Moved(Status::Delivered))
         }
     }
 }

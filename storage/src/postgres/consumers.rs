@@ -17,7 +17,7 @@ use super::error::PgError;
 use super::store::Store;
 use super::tables::array;
 use super::text::Charset;
-use super::{blocked_keys, claim, key_locks, list, record, row, settle};
+use super::{blocked_keys, claim, commands, key_locks, list, record, row, settle};
 
 pub(super) const ACK: &str = include_str!("sql/ack.sql");
 
@@ -103,13 +103,19 @@ impl ConsumerQueue for Store {
             .await
             .map_err(|error| StoreError::Unknown(error.to_string()))?;
 
-        let outcome = |(id, is_first)| match found.get(&id).map(|summary| summary.status) {
-            _ if is_first => AckOutcome::Delivered,
-            Some(Status::Delivered) => AckOutcome::Repeated,
-            Some(status) => AckOutcome::Conflict(status),
-            None => AckOutcome::NotFound,
-        };
-        Ok(is_first.into_iter().map(outcome).collect())
+        let mut outcomes = Vec::with_capacity(acks.len());
+        for (ack, (id, is_first)) in acks.iter().zip(is_first) {
+            outcomes.push(match found.get(&id).map(|summary| summary.status) {
+                _ if is_first => AckOutcome::Delivered,
+                Some(Status::Delivered) => AckOutcome::Repeated,
+                Some(Status::DeadLetter) => commands::ack_dead_letter(inner, ack, deadline)
+                    .await
+                    .map_err(|error| StoreError::Unknown(error.to_string()))?,
+                Some(status) => AckOutcome::Conflict(status),
+                None => AckOutcome::NotFound,
+            });
+        }
+        Ok(outcomes)
     }
 
     async fn settle_leases(

@@ -64,6 +64,7 @@ fn statements() -> [(&'static str, &'static str); 57] {
         ("cancel", commands::CANCEL),
         ("replay", commands::REPLAY),
         ("discard", commands::DISCARD),
+        ("ack a dead letter", commands::ACK_DEAD_LETTER),
         ("dead groups", dead_letter_groups::GROUP_ALL),
         ("dead groups of one", dead_letter_groups::GROUP_FOR_TARGET),
         ("dead letter sizes", dead_letter_retention::SELECT_SIZES),

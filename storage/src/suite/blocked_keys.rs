@@ -88,6 +88,33 @@ pub(super) async fn a_strict_dead_letter_is_replayed_in_its_place_until_it_is_di
     Ok(())
 }
 
+pub(super) async fn an_ack_after_the_last_lease_delivers_the_dead_letter_and_frees_its_key(
+    harness: &Harness,
+) -> CaseResult {
+    let dead = harness.accept(harness.strict(1)?).await?.id;
+    let behind = harness.accept(harness.strict(2)?).await?.id;
+    harness.take_one(TARGET).await?;
+    harness.advance(LEASE).await?;
+    harness.take_and_settle(SettleOutcome::Dead(DeadReason::Exhausted)).await?;
+    ensure_eq!(harness.get(dead).await?.status, Status::DeadLetter, "before the ack");
+
+    let ack = Ack { attempt: Some(1), reply: Some("42".into()), ..Ack::new(dead) };
+    let outcomes = harness.consumers.ack(vec![ack.clone(), ack], harness.deadline()).await?;
+    ensure_eq!(outcomes, [AckOutcome::Delivered, AckOutcome::Repeated], "the ack and its repeat");
+
+    let record = harness.get(dead).await?;
+    let reply = record.attempts.last().and_then(|attempt| attempt.response.as_deref());
+    ensure_eq!((record.status, reply), (Status::Delivered, Some("42")), "after the ack");
+    ensure_eq!((record.dead_reason, record.error_message), (None, None), "its failure");
+
+    ensure_eq!(harness.take_and_settle(REJECTED).await?, behind, "the next head");
+    let refusal = [AckOutcome::Conflict(Status::DeadLetter)];
+    ensure_eq!(harness.ack_attempt(behind, 1).await?, refusal, "the ack of a rejected message");
+    let backlog = harness.backlog(TARGET).await?;
+    ensure_eq!((backlog.depth, backlog.delivered_total, backlog.dead_letters), (1, 1, 1), "the counters");
+    Ok(())
+}
+
 pub(super) async fn no_age_or_retention_ends_a_strict_key(harness: &Harness) -> CaseResult {
     let [dead, behind] = harness.block_key().await?;
 

@@ -195,6 +195,7 @@ pub fn cases() -> Vec<Case> {
         order::random_operations_keep_the_order_of_a_plain_list,
         order::a_new_head_keeps_its_turn_before_later_messages,
         blocked_keys::a_strict_dead_letter_is_replayed_in_its_place_until_it_is_discarded,
+        blocked_keys::an_ack_after_the_last_lease_delivers_the_dead_letter_and_frees_its_key,
         blocked_keys::no_age_or_retention_ends_a_strict_key,
         blocked_keys::a_strict_dead_letter_blocks_its_key_only_until_its_ttl,
         blocked_keys::one_correction_replaces_a_strict_dead_letter_in_a_full_backlog,

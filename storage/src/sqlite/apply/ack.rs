@@ -4,7 +4,8 @@ use hub_core::delivery::Ack;
 use hub_core::message::{Status, Transition};
 use hub_core::port::AckOutcome;
 
-use super::applier::{Applier, FinalState};
+use super::applier::{Applier, FinalState, decrease};
+use crate::sqlite::table::messages::RowUpdate;
 
 impl Applier<'_> {
     pub(super) fn ack(&mut self, ack: Ack) -> AckOutcome {
@@ -17,6 +18,9 @@ impl Applier<'_> {
         let Some(status) = self.status(id) else { return AckOutcome::NotFound };
         if status == Status::Delivered {
             return AckOutcome::Repeated;
+        }
+        if status == Status::DeadLetter {
+            return self.ack_dead_letter(ack);
         }
         let Some(delivery) = self.set.delivery(id).cloned() else { return AckOutcome::Conflict(status) };
         let Some(next) = status.after(Transition::Ack, delivery.attempt > 0) else {
@@ -40,6 +44,43 @@ impl Applier<'_> {
         });
         self.end(id, FinalState::new(next));
         self.set.push_attempt(id, attempt);
+        AckOutcome::Delivered
+    }
+
+    fn ack_dead_letter(&mut self, ack: Ack) -> AckOutcome {
+        let (id, clock) = (ack.message, self.clock());
+        let Some(cached) = self.set.get_mut(id) else { return AckOutcome::NotFound };
+        let Some(state) =
+            cached.state.as_mut().filter(|state| ack.delivers_dead_letter(state.dead_reason.as_deref()))
+        else {
+            return AckOutcome::Conflict(Status::DeadLetter);
+        };
+
+        let attempt = ack.into_attempt(state.attempt.saturating_add(1), clock, clock);
+        state.status = Status::Delivered;
+        state.attempt = attempt.number;
+        state.dead_reason = None;
+        state.error = None;
+        cached.update = Some(RowUpdate {
+            seq: cached.seq,
+            status: state.status,
+            processed_at: Some(clock),
+            retry_count: state.retry_count,
+            attempt: state.attempt,
+            may_have_arrived: state.may_have_arrived,
+            dead_reason: None,
+            error: None,
+            last_request: state.last_request,
+        });
+        let target = state.target.clone();
+
+        self.mark_dirty(id);
+        self.set.push_attempt(id, attempt);
+        self.unlock_key(id);
+        self.update_counters(&target, |counters| {
+            decrease(&mut counters.dead_letters, 1);
+            counters.delivered_total += 1;
+        });
         AckOutcome::Delivered
     }
 }
