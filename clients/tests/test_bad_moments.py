@@ -1,7 +1,8 @@
 """Tokens, proxies and handlers that fail for a while, and the hub of the last release."""
 
-import os
 import socket
+import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -49,15 +50,17 @@ def test_a_consumer_outlasts_404_from_nginx_and_a_bad_token(server, hub, nginx, 
 
 
 @consumers
-def test_work_that_ends_while_the_hub_is_unreachable_is_acked_later(server, hub, nginx, variant, tmp_path):
-    with service(server, variant, tmp_path, MESSAGE_HUB_URL=nginx) as consumer:
+def test_work_is_acked_after_an_outage_that_outlasts_its_last_lease(server, hub, nginx, variant, tmp_path):
+    with service(server, variant, tmp_path, lease=9, MESSAGE_HUB_URL=nginx) as consumer:
         sent = hub.send(consumer.name, "job", "done", max_retries=0)
         consumer.expect("started done")
         (tmp_path / "not-found").touch()
         (tmp_path / "done").touch()
         consumer.expect("cannot ack")
+        assert ended(hub, sent)["reason"] == "exhausted"
+
         (tmp_path / "not-found").unlink()
-        assert ended(hub, sent)["status"] == "delivered"
+        until(lambda: ended(hub, sent)["status"] == "delivered")
 
 
 @pytest.mark.parametrize(
@@ -76,7 +79,9 @@ def test_a_handler_that_times_out_has_failed_even_if_it_returns(server, hub, var
 
 @consumers
 def test_a_consumer_works_with_the_hub_of_the_last_release(variant, monkeypatch, tmp_path):
-    monkeypatch.setenv("MESSAGE_HUB_BIN", os.environ["MESSAGE_HUB_RELEASED"])
+    script = Path(__file__).parents[2] / ".ci" / "released"
+    released = subprocess.run(["bash", script], stdout=subprocess.PIPE, text=True, check=True).stdout
+    monkeypatch.setenv("MESSAGE_HUB_BIN", released.strip())
     with HubServer() as old, service(old, variant, tmp_path) as consumer:
         hub = old.client("tester")
         consumer.expect("older than 0.4")
