@@ -326,8 +326,8 @@ impl Hub {
         deadline: Instant,
     ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
         let commit = self.tracer.as_deref().and_then(|tracer| CommitSpan::begin(tracer, &messages));
-        let accepted =
-            self.store_call(deadline, self.stats.accept(&*self.store, messages, mode, deadline)).await;
+        let write = self.stats.store_and_count(&*self.store, messages, mode, deadline);
+        let accepted = self.store_call(deadline, write).await;
         if let Some(commit) = commit {
             commit.end(&accepted);
         }

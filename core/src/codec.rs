@@ -213,6 +213,7 @@ pub fn encode_batch<C: Command>(now: Timestamp, commands: &[Submitted<C>]) -> By
     let mut out = BytesMut::new();
     let header = HeaderV1 { now, count: u32::try_from(commands.len()).unwrap_or(u32::MAX) };
     Envelope::required(KIND_BATCH, 1, &header).write(RequestId(Uuid::nil()), &mut out);
+
     for submitted in commands {
         submitted.command.encode().write(submitted.request, &mut out);
     }

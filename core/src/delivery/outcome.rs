@@ -492,6 +492,7 @@ fn classify(response: &TargetResponse, policy: &RetryPolicy) -> ResponseClass {
         }
         TargetResponse::Failed(_) => return ResponseClass::retry(A::NotSent, Evidence::Failure, None),
     };
+
     let is_listed = policy.retry_on.contains(&status);
     let class = match status {
         200..=299 => {
@@ -518,9 +519,12 @@ fn classify(response: &TargetResponse, policy: &RetryPolicy) -> ResponseClass {
         // 408, the other 5xx, and invalid status codes.
         _ => ResponseClass::retry(A::Failed, Evidence::Ambiguous, retry_after),
     };
+
     if !policy.never_on.contains(&status) {
         return class;
     }
+
+    // The service has ruled out retries for this status.
     let reason = if status == 410 { DeadReason::Gone } else { DeadReason::Rejected };
     ResponseClass { attempt: A::Rejected, final_outcome: Some(Outcome::DeadLetter(reason)), ..class }
 }

@@ -129,6 +129,7 @@ impl Draft {
             ordering_key,
             keep_reply,
         } = self.input;
+
         let mut validator = Validator { limits, now, errors: self.errors, expired: None };
         let sender = match sender_service {
             None => sender.cloned(),
@@ -148,6 +149,7 @@ impl Draft {
         let expires_at = validator.expires_at(expires_at, ttl_seconds, deliver_at);
         validator.key(idempotency_key.as_deref());
         let hold = validator.hold(transaction_id, check, check_after_seconds);
+
         for (pointer, missing) in [
             ("/sender_service", sender.is_none()),
             (target_pointer, target.is_none()),
@@ -159,6 +161,7 @@ impl Draft {
                 validator.reject(pointer, "is missing");
             }
         }
+
         match (sender, target, message_type, content) {
             (Some(sender), Some(target), Some(message_type), Some(content))
                 if validator.errors.is_empty() =>

@@ -99,6 +99,12 @@ impl NewMessage {
         self.ordering_key.is_some() || self.extras.is_some()
     }
 
+    /// Whether the sender wants the target's response.
+    #[must_use]
+    pub fn keeps_reply(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.keep_reply)
+    }
+
     /// Its extras, which are added if it has none.
     pub fn extras_mut(&mut self) -> &mut Extras {
         Arc::make_mut(self.extras.get_or_insert_default())

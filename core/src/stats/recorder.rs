@@ -42,11 +42,11 @@ impl Recorder {
         }
     }
 
-    /// Calls [`MessageStore::accept`], and counts the messages that are new.
+    /// Writes messages durably with [`MessageStore::accept`], and counts those that are new.
     ///
     /// # Errors
     /// Those of the store.
-    pub async fn accept(
+    pub async fn store_and_count(
         &self,
         store: &dyn MessageStore,
         messages: Vec<NewMessage>,
@@ -58,6 +58,7 @@ impl Recorder {
             .map(|message| Flow::new(&message.sender, &message.target, message.extras.as_deref()))
             .collect();
         let results = store.accept(messages, mode, deadline).await?;
+
         let now = self.clock.now();
         let mut history = self.history.lock();
         for (flow, result) in flows.iter().zip(&results) {

@@ -1,4 +1,5 @@
-//! Points in time as the hub keeps them: whole milliseconds since the Unix epoch.
+//! Points in time as the hub keeps them: whole milliseconds since the Unix epoch. Also the calendar offset, by which a node turns
+//! its cluster's time into dates.
 
 use std::cell::Cell;
 use std::fmt;
@@ -8,6 +9,9 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Milliseconds since 1970-01-01T00:00:00Z. RFC 3339 in text formats, an integer in binary ones.
+///
+/// Inside [`with_calendar_offset`], and only there, the text is shifted by that offset: in `Display`, `FromStr` and text formats.
+/// Binary formats, comparisons and [`Self::as_millis`] never are. Clients set no offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(i64);
 
@@ -52,18 +56,19 @@ impl Timestamp {
 
     /// The date to write for this time.
     fn to_date(self) -> Self {
-        Self::from_millis(self.0.saturating_sub(AHEAD.get()))
+        Self::from_millis(self.0.saturating_sub(CALENDAR_OFFSET_MS.get()))
     }
 
     /// The time that a date stands for.
     fn from_date(date: Self) -> Self {
-        Self::from_millis(date.0.saturating_add(AHEAD.get()))
+        Self::from_millis(date.0.saturating_add(CALENDAR_OFFSET_MS.get()))
     }
 }
 
 thread_local! {
-    /// How far times are ahead of the dates in text that this thread writes or reads, in milliseconds.
-    static AHEAD: Cell<i64> = const { Cell::new(0) };
+    /// How far times are ahead of the dates in text that this thread writes or reads. It is no argument, because serde and
+    /// `Display` pass none, and a time can be in any body or error message.
+    static CALENDAR_OFFSET_MS: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Restores the previous value, even if the work panics.
@@ -71,14 +76,16 @@ struct OffsetGuard(i64);
 
 impl Drop for OffsetGuard {
     fn drop(&mut self) {
-        AHEAD.set(self.0);
+        CALENDAR_OFFSET_MS.set(self.0);
     }
 }
 
 /// While `work` runs, a time is `ahead_ms` later than the date that stands for it in text. Only nodes need this: a cluster's time
 /// can be ahead of the calendar.
+///
+/// The offset belongs to the thread. For a future, call this around each poll; a task that `work` spawns does not inherit it.
 pub fn with_calendar_offset<T>(ahead_ms: i64, work: impl FnOnce() -> T) -> T {
-    let _before = OffsetGuard(AHEAD.replace(ahead_ms));
+    let _before = OffsetGuard(CALENDAR_OFFSET_MS.replace(ahead_ms));
     work()
 }
 

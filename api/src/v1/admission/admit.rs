@@ -269,7 +269,7 @@ impl<'a> Admission<'a> {
 
         Ok(match target {
             Some(target) if is_publication && !target.is_topic() => Some(not_a_topic(&target.name)),
-            Some(target) if target.is_topic() && message.extras.is_some() => {
+            Some(target) if target.is_topic() && message.keeps_reply() => {
                 Some(topic_has_no_reply(&target.name))
             }
             Some(target) => {
@@ -453,12 +453,12 @@ fn prepare_wait(draft: &mut Draft, scope: CommitScope) {
 }
 
 /// The pointer to a field of the message that needs the formats of version 0.3.
-const fn v0_3_field(message: &NewMessage, is_publication: bool) -> Option<&'static str> {
+fn v0_3_field(message: &NewMessage, is_publication: bool) -> Option<&'static str> {
     if is_publication {
         Some("/topic")
     } else if message.ordering_key.is_some() {
         Some("/ordering_key")
-    } else if message.extras.is_some() {
+    } else if message.keeps_reply() {
         Some("/keep_reply")
     } else {
         None

@@ -85,7 +85,7 @@ impl Ports {
         mode: AcceptMode,
         deadline: Instant,
     ) -> Result<Result<Accepted, AcceptRefusal>, StoreError> {
-        let result = self.stats.accept(&*self.store, vec![message], mode, deadline).await?.pop();
+        let result = self.stats.store_and_count(&*self.store, vec![message], mode, deadline).await?.pop();
         result.ok_or_else(|| StoreError::Unknown("the store gave no result".into()))
     }
 

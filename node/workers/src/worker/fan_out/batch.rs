@@ -169,27 +169,28 @@ impl BatchRunner<'_> {
                     continue;
                 }
                 bytes = 0;
-                self.accept(topic, std::mem::take(&mut copies)).await?;
+                self.write_copies(topic, std::mem::take(&mut copies)).await?;
                 if lease_end.since(clock.now()) < LEASE / 2 {
                     lease_end = clock.now().plus(LEASE);
                     self.settle_all(leased, &SettleOutcome::Extend { until: lease_end }).await?;
                 }
             }
         }
-        self.accept(topic, copies).await
+        self.write_copies(topic, copies).await
     }
 
-    async fn accept(&self, topic: &ServiceName, copies: Vec<NewMessage>) -> Result<(), StoreError> {
+    /// Stores copies durably, in one write, and reports those that a full backlog has made dead letters.
+    async fn write_copies(&self, topic: &ServiceName, copies: Vec<NewMessage>) -> Result<(), StoreError> {
         if copies.is_empty() {
             return Ok(());
         }
+
+        let Ports { stats, store, .. } = self.ports;
         let subscribers: Vec<ServiceName> = copies.iter().map(|copy| copy.target.clone()).collect();
         let count = subscribers.len();
-        let results = self
-            .ports
-            .stats
-            .accept(&*self.ports.store, copies, AcceptMode::DeadLetterIfFull, self.deadline())
-            .await?;
+        let results =
+            stats.store_and_count(&**store, copies, AcceptMode::DeadLetterIfFull, self.deadline()).await?;
+
         let mut backlog_full = 0;
         for (service, result) in subscribers.into_iter().zip(results) {
             let refused =

@@ -188,7 +188,8 @@ impl PageRunner<'_> {
         let Some(copy) = copy else { return Ok(ItemOutcome::Failed) };
 
         // The page has reserved room in the backlog.
-        match ports.stats.accept(&*ports.store, vec![copy], AcceptMode::Always, self.deadline).await?.pop() {
+        let write = ports.stats.store_and_count(&*ports.store, vec![copy], AcceptMode::Always, self.deadline);
+        match write.await?.pop() {
             Some(Ok(_)) => {}
             Some(Err(_)) => return Ok(ItemOutcome::Failed),
             None => return Err(StoreError::Unknown("the store gave no result".into())),
@@ -227,7 +228,8 @@ impl PageRunner<'_> {
             ports.state.borrow().mark_publication(&mut new);
         }
 
-        match ports.stats.accept(&*ports.store, vec![new], AcceptMode::Each, self.deadline).await?.pop() {
+        let write = ports.stats.store_and_count(&*ports.store, vec![new], AcceptMode::Each, self.deadline);
+        match write.await?.pop() {
             Some(Ok(_)) => Ok(ItemOutcome::Done),
             Some(Err(AcceptRefusal::BacklogFull { .. })) => Err(StoreError::Overloaded),
             Some(Err(
