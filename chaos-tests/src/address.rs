@@ -9,3 +9,9 @@ pub fn loopback(last: u8) -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 64 | (high & 63), low, last)
 }
+
+/// The address of the node with this number.
+#[must_use]
+pub fn node(number: u8) -> Ipv4Addr {
+    loopback(10 + number)
+}

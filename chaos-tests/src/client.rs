@@ -20,7 +20,7 @@ pub const SECRET_KEY: &str = "chaos-tests-secret-key-of-more-than-32-bytes";
 /// In seconds; longer than any test sets the clocks of its nodes ahead.
 const TOKEN_LIFETIME: u64 = 60 * 24 * 3600;
 
-const SCOPES: &str = "messages:send messages:read messages:admin services:register services:read transactions breakers:admin cluster:admin";
+const SCOPES: &str = "messages:send messages:receive messages:read messages:admin services:register services:read transactions breakers:admin cluster:admin";
 
 /// An answer of a node.
 #[derive(Clone, Debug)]

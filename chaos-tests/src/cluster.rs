@@ -6,7 +6,7 @@ use anyhow::Context;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::node::Node;
@@ -341,21 +341,25 @@ impl Cluster {
         self.ready().await
     }
 
-    /// Registers a service with one instance. Its timeouts are short, so that the messages of a lost claim are soon tried
-    /// again.
+    /// Registers a service as in [`Cluster::registration`].
     ///
     /// # Errors
     /// The registration is refused.
     pub async fn register(&self, name: &str, url: &str) -> anyhow::Result<()> {
-        let body = json!({
+        let first = self.urls()?.into_iter().next().context("a cluster has nodes")?;
+        let body = Self::registration(name, url);
+        self.client.post(&format!("{first}/api/v1/services/register"), &body).await?.success()?;
+        Ok(())
+    }
+
+    /// A service with one instance. Its timeouts are short, so that the messages of a lost claim are soon tried again.
+    pub fn registration(name: &str, url: &str) -> Value {
+        json!({
             "name": name,
             "instances": [{ "url": url }],
             "delivery": { "mode": "push", "timeout_ms": 2000, "max_concurrency": 64 },
             "retry": { "base_ms": 1_000, "cap_ms": 2_000, "max_retries": 100 },
             "health_check": { "kind": "none" },
-        });
-        let first = self.urls()?.into_iter().next().context("a cluster has nodes")?;
-        self.client.post(&format!("{first}/api/v1/services/register"), &body).await?.success()?;
-        Ok(())
+        })
     }
 }

@@ -5,12 +5,15 @@
 
 pub mod address;
 pub mod bank;
+pub mod checker;
 pub mod client;
 pub mod cluster;
 pub mod doctor;
+pub mod history;
 pub mod ledger;
 pub mod load;
 pub mod node;
+pub mod picture;
 pub mod power;
 pub mod program;
 pub mod proxy;
@@ -20,5 +23,6 @@ pub mod servers;
 pub mod shim;
 pub mod sizes;
 pub mod test_dir;
+pub mod usage;
 pub mod volume;
 pub mod wait;

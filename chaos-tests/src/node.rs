@@ -13,7 +13,7 @@ use serde::Deserialize;
 use tokio::process::{Child, Command};
 
 use crate::client::SECRET_KEY;
-use crate::shim::Disk;
+use crate::shim::{Disk, OWN_ADDRESS};
 use crate::{address, program, sizes, wait};
 
 /// The environment variable for the percentage of its disk that a node leaves free.
@@ -119,6 +119,17 @@ impl Node {
         Ok(&self.endpoints.as_ref().context("the node never listened")?.raft_addr)
     }
 
+    /// Deletes its data, as if it had got a new disk.
+    ///
+    /// # Errors
+    /// It runs, or has never run.
+    pub fn erase(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(self.child.is_none(), "node {} runs", self.number);
+        fs::remove_dir_all(self.disk.shadow())?;
+        fs::remove_dir_all(self.data())?;
+        Ok(fs::create_dir(self.data())?)
+    }
+
     /// Gives its next process another port for other nodes; returns the new address.
     ///
     /// # Errors
@@ -137,7 +148,7 @@ impl Node {
     pub fn launch(&mut self, arguments: &[&str]) -> anyhow::Result<()> {
         anyhow::ensure!(self.child.is_none(), "node {} runs already", self.number);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
-        let address = address::loopback(u8::try_from(10 + self.number)?);
+        let address = address::node(u8::try_from(self.number)?);
         let port = |from: Option<&str>, first| match from.and_then(|addr| addr.rsplit(':').next()) {
             Some(port) => Ok(port.parse()?),
             None => free_port(address, first),
@@ -165,6 +176,7 @@ impl Node {
             .env(MIN_FREE_PERCENT, "0")
             .env("MESSAGE_HUB_NODE__DRAIN_DELAY", sizes::current().drain_delay)
             .env("RUST_BACKTRACE", "1")
+            .env(OWN_ADDRESS, address.to_string())
             .envs(self.disk.environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())

@@ -1,7 +1,7 @@
-//! Proxies between nodes that delay what passes, cut connections, and refuse new ones.
+//! Proxies between nodes that delay or hold back what passes, cut connections, and refuse new ones.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::address;
 
 /// The port of every proxy. Each has an address of its own.
 const PORT: u16 = 25_000;
-/// Data is delayed by up to three times this.
+/// The delay of a new proxy.
 const DELAY: Duration = Duration::from_millis(5);
 /// A lost packet is sent again after this time.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
@@ -27,11 +27,21 @@ const LOSE_EVERY: usize = 100;
 #[derive(Debug)]
 pub struct FaultProxy {
     address: SocketAddr,
-    refuses: watch::Sender<bool>,
-    cuts: watch::Sender<()>,
-    open: Arc<AtomicUsize>,
+    link: Arc<Link>,
     /// Ends with the proxy.
     _work: JoinSet<()>,
+}
+
+/// The way to a node, with its faults.
+#[derive(Debug)]
+struct Link {
+    node: SocketAddr,
+    refuses: watch::Sender<bool>,
+    cuts: watch::Sender<()>,
+    delay: watch::Sender<Duration>,
+    blocked: watch::Sender<Vec<IpAddr>>,
+    open: AtomicUsize,
+    disturbed: AtomicUsize,
 }
 
 impl FaultProxy {
@@ -39,18 +49,19 @@ impl FaultProxy {
     #[must_use]
     pub fn to(number: u8) -> Self {
         let address = SocketAddr::from((address::loopback(100 + number), PORT));
-        let refuses = watch::Sender::new(false);
-        let cuts = watch::Sender::new(());
-        let open = Arc::default();
+        let link = Arc::new(Link {
+            node: (address::node(number), PORT).into(),
+            refuses: watch::Sender::new(false),
+            cuts: watch::Sender::new(()),
+            delay: watch::Sender::new(DELAY),
+            blocked: watch::Sender::default(),
+            open: AtomicUsize::new(0),
+            disturbed: AtomicUsize::new(0),
+        });
+
         let mut work = JoinSet::new();
-        work.spawn(run(
-            address,
-            address::loopback(10 + number),
-            refuses.subscribe(),
-            cuts.subscribe(),
-            Arc::clone(&open),
-        ));
-        Self { address, refuses, cuts, open, _work: work }
+        work.spawn(run(address, Arc::clone(&link)));
+        Self { address, link, _work: work }
     }
 
     /// It listens here.
@@ -61,24 +72,36 @@ impl FaultProxy {
 
     /// Ends all connections to the node; returns how many.
     pub fn drop_connections(&self) -> usize {
-        let open = self.open.load(Ordering::SeqCst);
-        self.cuts.send_replace(());
+        let open = self.link.open.load(Ordering::SeqCst);
+        self.link.cuts.send_replace(());
         open
     }
 
     /// Sets whether new connections are refused, as if the node's process had died.
     pub fn set_refusing(&self, refuses: bool) {
-        self.refuses.send_replace(refuses);
+        self.link.refuses.send_replace(refuses);
+    }
+
+    /// Delays data by up to three times this, and loses some packets. With zero, it does neither.
+    pub fn set_delay(&self, delay: Duration) {
+        self.link.delay.send_replace(delay);
+    }
+
+    /// Lets nothing pass on the connections that the nodes with these numbers have opened. As with TCP, the data arrives late
+    /// once the way is free again.
+    pub fn set_blocked(&self, callers: &[u8]) {
+        self.link.blocked.send_replace(callers.iter().map(|number| address::node(*number).into()).collect());
+    }
+
+    /// How many chunks of data it has delayed or held back so far.
+    #[must_use]
+    pub fn disturbed(&self) -> usize {
+        self.link.disturbed.load(Ordering::SeqCst)
     }
 }
 
-async fn run(
-    address: SocketAddr,
-    node: Ipv4Addr,
-    mut refuses: watch::Receiver<bool>,
-    cuts: watch::Receiver<()>,
-    open: Arc<AtomicUsize>,
-) {
+async fn run(address: SocketAddr, link: Arc<Link>) {
+    let mut refuses = link.refuses.subscribe();
     let mut connections = JoinSet::new();
     while refuses.wait_for(|refuses| !refuses).await.is_ok() {
         let Ok(listener) = TcpListener::bind(address).await else {
@@ -86,55 +109,65 @@ async fn run(
             continue;
         };
         loop {
-            tokio::select! {
-                accepted = listener.accept() => {
-                    let Ok((near, _)) = accepted else { break };
-                    let cuts = cuts.clone();
-                    let open = Arc::clone(&open);
-                    connections.spawn(async move {
-                        open.fetch_add(1, Ordering::SeqCst);
-                        // However it ends, both sides see it.
-                        let _ = proxy_connection(near, (node, PORT).into(), cuts).await;
-                        open.fetch_sub(1, Ordering::SeqCst);
-                    });
-                }
-                changed = refuses.wait_for(|refuses| *refuses) => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    break;
-                }
-            }
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                _ = refuses.wait_for(|refuses| *refuses) => break,
+            };
+            let Ok((near, caller)) = accepted else { break };
+
+            let link = Arc::clone(&link);
+            connections.spawn(async move {
+                link.open.fetch_add(1, Ordering::SeqCst);
+                // However it ends, both sides see it.
+                let _ = link.connect(near, caller.ip()).await;
+                link.open.fetch_sub(1, Ordering::SeqCst);
+            });
+            while connections.try_join_next().is_some() {}
         }
     }
 }
 
-async fn proxy_connection(
-    near: TcpStream,
-    node: SocketAddr,
-    mut cuts: watch::Receiver<()>,
-) -> io::Result<()> {
-    cuts.mark_unchanged();
-    let far = TcpStream::connect(node).await?;
-    near.set_nodelay(true)?;
-    far.set_nodelay(true)?;
-    let (near_out, near_in) = near.into_split();
-    let (far_out, far_in) = far.into_split();
-    tokio::select! {
-        ended = copy_with_faults(near_out, far_in) => ended,
-        ended = copy_with_faults(far_out, near_in) => ended,
-        _ = cuts.changed() => Ok(()),
-    }
-}
+impl Link {
+    async fn connect(&self, near: TcpStream, caller: IpAddr) -> io::Result<()> {
+        let mut cuts = self.cuts.subscribe();
+        let far = TcpStream::connect(self.node).await?;
+        near.set_nodelay(true)?;
+        far.set_nodelay(true)?;
 
-async fn copy_with_faults(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()> {
-    let mut buffer = vec![0; 64 << 10];
-    for part in 1_usize.. {
-        let read = from.read(&mut buffer).await?;
-        let Some(bytes) = buffer.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
-        let times = u32::try_from(part % 4).unwrap_or_default();
-        tokio::time::sleep(if part % LOSE_EVERY == 0 { RETRANSMIT_DELAY } else { DELAY * times }).await;
-        to.write_all(bytes).await?;
+        let (near_out, near_in) = near.into_split();
+        let (far_out, far_in) = far.into_split();
+        tokio::select! {
+            ended = self.copy(near_out, far_in, caller) => ended,
+            ended = self.copy(far_out, near_in, caller) => ended,
+            _ = cuts.changed() => Ok(()),
+        }
     }
-    Ok(())
+
+    async fn copy(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, caller: IpAddr) -> io::Result<()> {
+        let mut buffer = vec![0; 64 << 10];
+        for part in 1_usize.. {
+            let read = from.read(&mut buffer).await?;
+            self.disturb(part, caller).await;
+
+            let Some(bytes) = buffer.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
+            to.write_all(bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns when this part of a stream may pass.
+    async fn disturb(&self, part: usize, caller: IpAddr) {
+        if self.blocked.borrow().contains(&caller) {
+            self.disturbed.fetch_add(1, Ordering::SeqCst);
+            let _ = self.blocked.subscribe().wait_for(|blocked| !blocked.contains(&caller)).await;
+        }
+
+        let delay = *self.delay.borrow();
+        if !delay.is_zero() {
+            self.disturbed.fetch_add(1, Ordering::SeqCst);
+            let times = u32::try_from(part % 4).unwrap_or_default();
+            let is_lost = part.is_multiple_of(LOSE_EVERY);
+            tokio::time::sleep(if is_lost { RETRANSMIT_DELAY } else { delay * times }).await;
+        }
+    }
 }

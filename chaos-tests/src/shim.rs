@@ -45,6 +45,9 @@ const BLOCKED_PORT_FILE: &str = "cut-way";
 /// The environment variable for how many milliseconds the wall clock of a process is ahead.
 pub const CLOCK_AHEAD: &str = "WALL_CLOCK_AHEAD_MS";
 
+/// The environment variable for the address from which a process calls its neighbours.
+pub(crate) const OWN_ADDRESS: &str = "OWN_ADDRESS";
+
 /// What the shim is compiled from.
 const SOURCES: [&str; 3] =
     [include_str!("../shim/powercut.c"), include_str!("../shim/clock.c"), include_str!("../shim/way.c")];
@@ -157,6 +160,16 @@ impl Disk {
     /// No port was unreachable.
     pub fn unblock_port(&self) -> anyhow::Result<()> {
         Ok(fs::remove_file(self.faults().join(BLOCKED_PORT_FILE))?)
+    }
+
+    /// Within a second, the wall clock of all processes on this disk is ahead by this many seconds, or behind.
+    ///
+    /// # Errors
+    /// The switch cannot be written.
+    pub fn step_clock(&self, seconds: i64) -> anyhow::Result<()> {
+        let new = self.home.join("clock-step");
+        std::os::unix::fs::symlink((seconds * 1_000).to_string(), &new)?;
+        Ok(fs::rename(new, self.faults().join("clock-step"))?)
     }
 
     /// Ends a fault.

@@ -77,6 +77,12 @@ pub struct Sizes {
     pub history: (usize, usize, usize),
     /// Size of a volume that open messages fill to 60 %, in megabytes.
     pub full_volume: usize,
+    /// How long a soak makes faults, unless `HUB_SOAK_SECONDS` says otherwise.
+    pub soak_duration: Duration,
+    /// How often each kind of its work begins, unless `HUB_SOAK_PACE_MS` says otherwise.
+    pub soak_pace: Duration,
+    /// Messages of 2 KB that wait in its store from the first fault to the last.
+    pub soak_backlog: usize,
     /// Whether a test that breaks no server starts its own all the same, instead of using those that all tests share.
     pub own_servers: bool,
     /// Whether a target and each server fail in every way with every store.
@@ -124,6 +130,9 @@ const SHORT: Sizes = Sizes {
     volume: (700, 820),
     history: (480, 110, 80),
     full_volume: 400,
+    soak_duration: Duration::from_secs(84),
+    soak_pace: Duration::from_secs(2),
+    soak_backlog: 100,
     own_servers: false,
     all_fault_kinds: false,
     heavy: false,
@@ -167,6 +176,9 @@ const LONG: Sizes = Sizes {
     volume: (1_500, 12_000),
     history: (2_048, 6_144, 500),
     full_volume: 2_048,
+    soak_duration: Duration::from_secs(3600),
+    soak_pace: Duration::from_millis(500),
+    soak_backlog: 5_000,
     own_servers: true,
     all_fault_kinds: true,
     heavy: true,

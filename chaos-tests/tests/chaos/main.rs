@@ -15,6 +15,7 @@ mod node_replacement;
 mod patterns;
 mod power_cut;
 mod small_volume;
+mod soak;
 mod support;
 mod transactions;
 mod upgrade;

@@ -185,11 +185,18 @@ pub(crate) async fn send_megabyte(
 
 /// The value of a node's metric, given with its labels.
 pub(crate) async fn metric(cluster: &Cluster, node: usize, series: &str) -> anyhow::Result<f64> {
+    value_of(&metrics(cluster, node).await?, series)
+}
+
+/// All metrics of a node, as text.
+pub(crate) async fn metrics(cluster: &Cluster, node: usize) -> anyhow::Result<String> {
     let url = cluster.urls()?.get(node).cloned().context("no such node")?;
-    let metrics = cluster.client.get(&format!("{url}/metrics")).await?.success()?;
-    let mut lines = metrics.body.as_str().context("metrics are text")?.lines();
-    Ok(lines
-        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))
-        .with_context(|| format!("no {series}"))?
-        .parse()?)
+    let response = cluster.client.get(&format!("{url}/metrics")).await?.success()?;
+    Ok(response.body.as_str().context("metrics are text")?.to_owned())
+}
+
+/// The value of one series among these metrics.
+pub(crate) fn value_of(metrics: &str, series: &str) -> anyhow::Result<f64> {
+    let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    Ok(value.with_context(|| format!("no {series}"))?.parse()?)
 }

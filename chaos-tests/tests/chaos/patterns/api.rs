@@ -9,14 +9,14 @@ use hub_chaos_tests::wait;
 use hyper::Method;
 use serde_json::{Value, json};
 
-pub(super) struct Api {
+pub(crate) struct Api {
     client: Client,
     urls: Vec<String>,
     calls: AtomicUsize,
 }
 
 impl Api {
-    pub(super) fn new(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn new(cluster: &Cluster) -> anyhow::Result<Self> {
         Ok(Self { client: cluster.client.clone(), urls: cluster.urls()?, calls: AtomicUsize::new(0) })
     }
 
@@ -25,8 +25,29 @@ impl Api {
         Ok(Self { urls: vec![cluster.urls()?.remove(node)], ..Self::new(cluster)? })
     }
 
-    /// The first response that is not 503 or 504.
-    pub(super) async fn call(
+    /// Calls with the token and the time limit of this client.
+    pub(crate) fn with_client(self, client: Client) -> Self {
+        Self { client, ..self }
+    }
+
+    /// The base URL of the node whose turn it is.
+    pub(crate) fn next_url(&self) -> anyhow::Result<&String> {
+        self.urls.get(self.calls.fetch_add(1, Ordering::Relaxed) % self.urls.len()).context("a node")
+    }
+
+    /// Calls one node, whatever comes of it.
+    pub(crate) async fn call_once(
+        &self,
+        method: Method,
+        path: &str,
+        key: Option<&str>,
+        body: Option<&Value>,
+    ) -> anyhow::Result<ApiResponse> {
+        self.client.call(method, &format!("{}/api/v1{path}", self.next_url()?), key, body).await
+    }
+
+    /// The first response that does not ask to try again.
+    pub(crate) async fn call(
         &self,
         method: Method,
         path: &str,
@@ -35,7 +56,7 @@ impl Api {
         self.call_with_key(method, path, None, body).await
     }
 
-    pub(super) async fn call_with_key(
+    pub(crate) async fn call_with_key(
         &self,
         method: Method,
         path: &str,
@@ -43,31 +64,27 @@ impl Api {
         body: Option<&Value>,
     ) -> anyhow::Result<ApiResponse> {
         wait::until(path, READY_TIMEOUT, async || {
-            let url = self
-                .urls
-                .get(self.calls.fetch_add(1, Ordering::Relaxed) % self.urls.len())
-                .context("a node")?;
-            let response =
-                self.client.call(method.clone(), &format!("{url}/api/v1{path}"), key, body).await?;
-            anyhow::ensure!(!matches!(response.status, 503 | 504), "{response:?}");
+            let response = self.call_once(method.clone(), path, key, body).await?;
+            let is_first_try_running = response.code() == "HUB-1205";
+            anyhow::ensure!(!matches!(response.status, 503 | 504) && !is_first_try_running, "{response:?}");
             Ok(Some(response))
         })
         .await
     }
 
-    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
         Ok(self.call(Method::GET, path, None).await?.success()?.body)
     }
 
-    pub(super) async fn put(&self, path: &str) -> anyhow::Result<()> {
+    pub(crate) async fn put(&self, path: &str) -> anyhow::Result<()> {
         self.call(Method::PUT, path, None).await?.success().map(drop)
     }
 
-    pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<ApiResponse> {
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<ApiResponse> {
         self.call(Method::POST, path, Some(body)).await?.success()
     }
 
-    pub(super) async fn register_pull(&self, name: &str) -> anyhow::Result<()> {
+    pub(crate) async fn register_pull(&self, name: &str) -> anyhow::Result<()> {
         let retry = json!({ "base_ms": 1_000, "cap_ms": 2_000, "max_retries": 100 });
         self.post(
             "/services/register",

@@ -1,7 +1,7 @@
 //! Topics, order, pull, deferral, replies, sagas and schedules, under faults and at their limits.
 
 mod access;
-mod api;
+pub(crate) mod api;
 mod backfill;
 mod data_loss;
 mod erasure;
@@ -12,7 +12,7 @@ mod limits;
 mod reused_names;
 mod saga_banks;
 mod sagas;
-mod server;
+pub(crate) mod server;
 mod strict;
 mod subscribers;
 mod topic;

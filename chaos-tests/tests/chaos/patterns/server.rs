@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 /// Runs until it is dropped.
-pub(super) async fn serve<F>(
+pub(crate) async fn serve<F>(
     listener: TcpListener,
     respond: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
 ) -> anyhow::Result<()>
@@ -22,5 +22,6 @@ where
         let builder = auto::Builder::new(TokioExecutor::new());
         connections
             .spawn(builder.serve_connection(TokioIo::new(stream), service_fn(respond.clone())).into_owned());
+        while connections.try_join_next().is_some() {}
     }
 }

@@ -1,0 +1,80 @@
+//! Checks a recorded history against the promises of the manual (`docs/guarantees.md`).
+//!
+//! It is a pure function of the history, and shares no code with the hub. Each file checks one kind of promise, and returns a
+//! sentence for each violation.
+
+mod coverage;
+mod delivery;
+mod identity;
+mod index;
+mod leases;
+mod order;
+mod progress;
+mod replicas;
+mod replies;
+mod resources;
+mod sagas;
+mod schedules;
+#[cfg(test)]
+mod script;
+mod transactions;
+mod withdrawal;
+
+use std::fmt;
+
+use self::index::Index;
+use crate::history::{Record, SECOND, Time};
+
+/// How many violations of each promise a verdict prints.
+const SHOWN: usize = 5;
+
+/// By how much the hub may measure a delay or a lease shorter than the test does: the time of each node is its own.
+const CLOCK_TOLERANCE: Time = SECOND / 4;
+
+type Check = fn(&Index<'_>) -> Vec<String>;
+
+const CHECKS: [(&str, Check); 13] = [
+    ("nothing acknowledged is lost", delivery::check),
+    ("each key has one id", identity::check),
+    ("nothing withdrawn or held back arrives", withdrawal::check),
+    ("keys keep their order", order::check),
+    ("leases are exclusive", leases::check),
+    ("a reply is the target's", replies::check),
+    ("transactions are atomic", transactions::check),
+    ("sagas complete or compensate", sagas::check),
+    ("each run of a schedule has one id", schedules::check),
+    ("work goes on after the faults", progress::check),
+    ("replicas are equal", replicas::check),
+    ("memory, open files and disk level off", resources::check),
+    ("all work and all faults took place", coverage::check),
+];
+
+/// The promises that a history breaks, each with its violations.
+#[derive(Debug)]
+pub struct Verdict(Vec<(&'static str, Vec<String>)>);
+
+/// Checks every promise.
+pub fn check(history: &[Record]) -> Verdict {
+    let index = Index::new(history);
+    let results = CHECKS.iter().map(|(promise, check)| (*promise, check(&index)));
+    Verdict(results.filter(|(_, violations)| !violations.is_empty()).collect())
+}
+
+impl Verdict {
+    /// Whether all promises are kept.
+    pub fn is_clean(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (promise, violations) in &self.0 {
+            writeln!(out, "{} violations of \"{promise}\":", violations.len())?;
+            for violation in violations.iter().take(SHOWN) {
+                writeln!(out, "  {violation}")?;
+            }
+        }
+        Ok(())
+    }
+}

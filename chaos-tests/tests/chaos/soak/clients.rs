@@ -1,0 +1,308 @@
+//! The senders: each kind of work, as a careful client would do it. They record what they ask and are told, and judge nothing but
+//! whether the manual knows a response.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use hub_chaos_tests::bank::ACCOUNT;
+use hub_chaos_tests::client::ApiResponse;
+use hub_chaos_tests::history::{Event, Message, Step, Withdrawal, Work};
+use hub_chaos_tests::{sizes, wait};
+use hyper::Method;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::content::{Content, Trouble};
+use super::services::{CHECK_BACK_PATH, decision};
+use super::world::{ARCHIVE, BALANCE, DEFERRING, PULLED, PUSHED, STRICT, SUBSCRIBERS, TOPIC, World, change};
+use crate::support::DELIVERY_TIMEOUT;
+
+/// How many jobs of each kind may be under way. Those that hang at a frozen node must not stop the load.
+const CONCURRENCY: usize = 16;
+const ORDERING_KEYS: usize = 16;
+const BATCH_SIZE: usize = 3;
+const SAGA_STEPS: usize = 3;
+
+/// Returns once each kind of work has been done after the last fault.
+pub(super) async fn run(world: &World, pace: Duration) {
+    let repeat = async |(work, place): (Work, u32)| {
+        // The kinds take turns, so that the load is even.
+        sleep(pace * place / Work::ONGOING.len() as u32).await;
+        let job = async |number| Job::new(world, work, number).run().await;
+        world.repeat(&format!("{work:?}"), pace, CONCURRENCY, job).await;
+    };
+    Work::ONGOING.into_iter().zip(0..).map(repeat).collect::<FuturesUnordered<_>>().collect().await
+}
+
+/// Stores the backlog. Returns the id of a message that finishes before the first fault.
+pub(super) async fn fill_store(world: &World) -> anyhow::Result<String> {
+    const PER_REQUEST: usize = 50;
+    for number in 0..sizes::current().soak_backlog.div_ceil(PER_REQUEST) {
+        Job::new(world, Work::Backlog, number).batch(PER_REQUEST).await?;
+    }
+    Job { key: "oldest".to_owned(), ..Job::new(world, Work::Plain, 0) }.send().await
+}
+
+/// One piece of work. Its number decides how it goes.
+struct Job<'a> {
+    world: &'a World,
+    work: Work,
+    number: usize,
+    key: String,
+}
+
+impl<'a> Job<'a> {
+    fn new(world: &'a World, work: Work, number: usize) -> Self {
+        Self { world, work, number, key: format!("{work:?}-{number}") }
+    }
+
+    async fn run(self) -> anyhow::Result<()> {
+        match self.work {
+            Work::Plain => self.send_and_repeat().await,
+            Work::Impatient => self.send_once().await,
+            Work::Batch | Work::Backlog => self.batch(BATCH_SIZE).await,
+            Work::Ordered | Work::Strict | Work::Publication => self.send_in_order().await,
+            Work::Pulled | Work::Deferred => self.send().await.map(drop),
+            Work::Request => self.request().await,
+            Work::Held => self.hold().await,
+            Work::Cancelled => self.cancel().await,
+            Work::Transaction => self.transfer().await,
+            Work::Saga => self.saga().await,
+        }
+    }
+
+    /// Records that a message is about to be sent, and returns it as JSON.
+    fn announce(&self, key: &str, trouble: Option<Trouble>) -> Value {
+        let (target, bytes) = match self.work {
+            Work::Strict => (STRICT, 200),
+            Work::Publication => (TOPIC, 200),
+            Work::Pulled => (PULLED, 200),
+            Work::Deferred => (DEFERRING, 200),
+            Work::Backlog => (ARCHIVE, 2_000),
+            _ => (PUSHED, 200),
+        };
+        let is_keyed = matches!(self.work, Work::Ordered | Work::Strict | Work::Publication);
+        let ordering_key = is_keyed.then(|| format!("{:?}-{}", self.work, self.number % ORDERING_KEYS));
+        let delay = u64::from(self.work == Work::Cancelled);
+
+        let mut body = json!({ "target_service": target, "message_type": "soak", "content": Content::new(key, trouble, bytes) });
+        if is_keyed {
+            body["ordering_key"] = json!(ordering_key);
+        }
+        if delay > 0 {
+            body["delay_seconds"] = json!(delay);
+        }
+
+        let targets =
+            if target == TOPIC { SUBSCRIBERS.map(String::from).into() } else { vec![target.to_owned()] };
+        self.world.record(Event::Sent(Message {
+            key: key.to_owned(),
+            work: self.work,
+            targets,
+            ordering_key,
+            delay,
+        }));
+        body
+    }
+
+    /// The message of a job that has only one.
+    fn message(&self) -> Value {
+        self.announce(&self.key, Trouble::of(self.number))
+    }
+
+    /// Repeats a request under the job's key until it is answered.
+    async fn post(&self, path: &str, body: &Value) -> anyhow::Result<ApiResponse> {
+        self.world.api.call_with_key(Method::POST, path, Some(&self.key), Some(body)).await
+    }
+
+    /// Records an acknowledgement, and returns its id.
+    fn accepted(&self, key: &str, id: &Value) -> anyhow::Result<String> {
+        let id = id.as_str().with_context(|| format!("{key} got no id"))?.to_owned();
+        self.world.record(Event::Accepted { key: key.to_owned(), id: id.clone() });
+        Ok(id)
+    }
+
+    fn withdrawn(&self, outcome: Withdrawal) {
+        self.world.record(Event::Withdrawn { key: self.key.clone(), outcome });
+    }
+
+    async fn submit(&self, path: &str, body: &Value) -> anyhow::Result<String> {
+        self.accepted(&self.key, &self.post(path, body).await?.success()?.body["id"])
+    }
+
+    async fn send(&self) -> anyhow::Result<String> {
+        self.submit("/messages", &self.message()).await
+    }
+
+    /// Some repeats follow at once, and some only after a fault or after retention has deleted the message.
+    async fn send_and_repeat(&self) -> anyhow::Result<()> {
+        let message = self.message();
+        self.submit("/messages", &message).await?;
+
+        let pause = match self.number % 40 {
+            0 => Duration::from_secs(40),
+            10 | 20 | 30 => Duration::from_secs(8),
+            _ => Duration::ZERO,
+        };
+        self.world.linger(pause).await;
+        self.submit("/messages", &message).await.map(drop)
+    }
+
+    async fn send_once(&self) -> anyhow::Result<()> {
+        let message = self.message();
+        match self.world.api.call_once(Method::POST, "/messages", Some(&self.key), Some(&message)).await {
+            Err(_) | Ok(ApiResponse { status: 504, .. }) => {}
+            Ok(ApiResponse { status: 503, .. }) => self.withdrawn(Withdrawal::Certain),
+            Ok(response) => drop(self.accepted(&self.key, &response.success()?.body["id"])?),
+        }
+        Ok(())
+    }
+
+    async fn batch(&self, size: usize) -> anyhow::Result<()> {
+        let keys: Vec<_> = (0..size).map(|index| format!("{}.{index}", self.key)).collect();
+        let messages: Vec<_> = keys.iter().map(|key| self.announce(key, None)).collect();
+
+        let response =
+            self.post("/messages/batch?atomic=true", &json!({ "messages": messages })).await?.success()?;
+        for (index, key) in keys.iter().enumerate() {
+            self.accepted(key, &response.body["results"][index]["id"])?;
+        }
+        Ok(())
+    }
+
+    /// The second message is sent while the first is at work, or in trouble.
+    async fn send_in_order(&self) -> anyhow::Result<()> {
+        self.send().await?;
+        let second = Self { key: format!("{}.next", self.key), ..*self };
+        second.submit("/messages", &second.announce(&second.key, None)).await.map(drop)
+    }
+
+    async fn request(&self) -> anyhow::Result<()> {
+        let response = self.post("/messages?wait=3", &self.message()).await?;
+        if response.code() == "HUB-1201" {
+            // The repeat came after retention had deleted the message with its reply.
+            return Ok(());
+        }
+
+        let body = response.success()?.body;
+        self.accepted(&self.key, &body["id"])?;
+        if body["status"] == "delivered" {
+            let reply = body["reply"]["body"].as_str().unwrap_or_default().to_owned();
+            self.world.record(Event::Replied { key: self.key.clone(), reply });
+        }
+        Ok(())
+    }
+
+    /// A third of the messages are dropped. A quarter of the senders fall silent, so that the hub has to ask them.
+    async fn hold(&self) -> anyhow::Result<()> {
+        let commits = self.number % 3 != 1;
+        let is_silent = self.number.is_multiple_of(4);
+
+        let mut message = self.message();
+        let state = if commits { "committed" } else { "aborted" };
+        message["check"] = json!({ "path": format!("{CHECK_BACK_PATH}{state}/{}", self.key) });
+        if is_silent {
+            message["check_after_seconds"] = json!(1);
+        }
+        let id = self.submit("/messages?hold=true", &message).await?;
+        if is_silent {
+            return Ok(());
+        }
+
+        sleep(Duration::from_millis(500)).await;
+        self.world.record(decision(&self.key, commits));
+        let verb = if commits { "confirm" } else { "discard" };
+        change(&self.world.api, &format!("/messages/{id}/{verb}"), None).await.map(drop)
+    }
+
+    /// The cancellation races with the first attempt, or with the retry after it.
+    async fn cancel(&self) -> anyhow::Result<()> {
+        let trouble = self.number.is_multiple_of(2).then_some(Trouble::FailsOnce);
+        let id = self.submit("/messages", &self.announce(&self.key, trouble)).await?;
+        sleep(Duration::from_millis([0, 900, 980, 1_020, 1_200][self.number % 5])).await;
+
+        match self.world.api.call_once(Method::DELETE, &format!("/messages/{id}"), None, None).await {
+            Err(_) | Ok(ApiResponse { status: 504, .. }) => self.withdrawn(Withdrawal::Unknown),
+            Ok(ApiResponse { status: 404 | 409 | 503, .. }) => {}
+            Ok(response) => {
+                match response.success()?.body["may_have_arrived"].as_bool().context("may_have_arrived")? {
+                    true => self.withdrawn(Withdrawal::MayHaveArrived),
+                    false => self.withdrawn(Withdrawal::Certain),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Of five transfers, a bank refuses one, and the client rolls one back.
+    async fn transfer(&self) -> anyhow::Result<()> {
+        let amount = if self.number % 5 == 1 { 2 * BALANCE } else { 1 };
+        let [from, to] = self.world.banks.each_ref().map(|bank| bank.name.clone());
+        let branch =
+            |bank, amount| json!({ "service": bank, "metadata": { "account": ACCOUNT, "amount": amount } });
+        let body = json!({ "participants": [branch(&from, -amount), branch(&to, amount)], "messages": [self.message()] });
+
+        let begun = self.post("/transactions", &body).await?.success()?;
+        let id = begun.text("id")?.to_owned();
+        self.accepted(&self.key, &begun.body["messages"][0])?;
+
+        let verb = if self.number % 5 == 2 { "rollback" } else { "commit" };
+        if verb == "commit" {
+            self.world.record(Event::Released { key: self.key.clone() });
+        }
+        let decided = self.world.api.call(Method::POST, &format!("/transactions/{id}/{verb}"), None).await?;
+        let committed = decided.code() != "HUB-1612" && decided.success()?.text("outcome")? == "committed";
+
+        if !committed {
+            self.withdrawn(Withdrawal::Certain);
+        }
+        self.world.record(Event::Decided { id, participants: vec![from, to], committed });
+        Ok(())
+    }
+
+    /// In half of the sagas, one of the steps is rejected. The last step is the pivot.
+    async fn saga(&self) -> anyhow::Result<()> {
+        let message = |key: &str, trouble| {
+            let content = self.announce(key, trouble)["content"].take();
+            json!({ "message_type": "soak", "content": content })
+        };
+        let (mut steps, mut definitions) = (Vec::new(), Vec::new());
+        for index in 0..SAGA_STEPS {
+            let is_pivot = index == SAGA_STEPS - 1;
+            let action = format!("{}.do-{index}", self.key);
+            let compensation = (!is_pivot).then(|| format!("{}.undo-{index}", self.key));
+            let flaky = (self.number % 7 == index).then_some(Trouble::FailsOnce);
+            let rejected = (self.number % (2 * SAGA_STEPS) == index).then_some(Trouble::Rejected);
+
+            definitions.push(json!({
+                "name": format!("step-{index}"),
+                "target_service": PUSHED,
+                "pivot": is_pivot,
+                "action": message(&action, rejected.or(flaky)),
+                "compensation": compensation.as_ref().map(|key| message(key, flaky)),
+            }));
+            steps.push(Step { action, compensation });
+        }
+
+        let body = json!({ "steps": definitions });
+        let ended = wait::until("the saga ends", DELIVERY_TIMEOUT, async || {
+            let response = self.post("/sagas?wait=3", &body).await?;
+            if response.is_success() {
+                self.accepted(&self.key, &response.body["id"])?;
+                anyhow::ensure!(
+                    !matches!(response.text("status")?, "running" | "compensating"),
+                    "{response:?}"
+                );
+            }
+            Ok(Some(response))
+        });
+        let ended = ended.await?.success()?;
+        let completed = ended.text("status")? == "completed";
+        anyhow::ensure!(completed || ended.text("status")? == "compensated", "{ended:?}");
+
+        self.world.record(Event::SagaEnded { key: self.key.clone(), steps, completed });
+        Ok(())
+    }
+}

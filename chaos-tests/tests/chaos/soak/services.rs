@@ -1,0 +1,94 @@
+//! The services that the hub calls: with messages, and with check-backs.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::Context;
+use futures::StreamExt;
+use futures::channel::mpsc::{self, UnboundedSender};
+use http_body_util::BodyExt;
+use hub_chaos_tests::history::{Answer, Chore, Event, Recorder, Withdrawal};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use super::consumers::{self, LEASE_SECONDS};
+use super::content::Delivery;
+use super::world::{DEFERRING, World};
+use crate::patterns::server::serve;
+
+/// Long enough that faults meet attempts, and that a message which comes too soon is seen to.
+pub(super) const WORK: Duration = Duration::from_millis(50);
+
+/// A sender's decision and the message's key follow, so that a check-back carries its own answer.
+pub(super) const CHECK_BACK_PATH: &str = "/check/";
+
+/// Runs until it is dropped.
+pub(super) async fn serve_pushes(world: &World) -> anyhow::Result<()> {
+    let listener = TcpListener::from_std(world.listener.try_clone()?)?;
+    let history = Arc::clone(&world.history);
+    let (queue, deferred) = mpsc::unbounded();
+
+    let server = serve(listener, move |request| respond(request, Arc::clone(&history), queue.clone()));
+    let worker = deferred.for_each_concurrent(None, async |delivery: Delivery| {
+        world.report(&delivery.id, consumers::finish(world, &delivery).await);
+    });
+    tokio::select! {
+        failed = server => failed,
+        () = worker => Ok(()),
+    }
+}
+
+async fn respond(
+    request: Request<Incoming>,
+    history: Arc<Recorder>,
+    deferred: UnboundedSender<Delivery>,
+) -> anyhow::Result<Response<String>> {
+    let check_back = request.uri().path().strip_prefix(CHECK_BACK_PATH).and_then(|rest| rest.split_once('/'));
+    if let Some((state, key)) = check_back {
+        history.record(Event::Did(Chore::CheckBack));
+        history.record(decision(key, state == "committed"));
+        return Ok(Response::new(json!({ "state": state }).to_string()));
+    }
+
+    let body: Value = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
+    if let Some(due) = body.pointer("/schedule/scheduled_at") {
+        let (second, id) = (unix_second(due)?, body["id"].as_str().context("an id")?.to_owned());
+        history.record(Event::Ran { second, id, late: unix_now()? - second });
+        return Ok(Response::default());
+    }
+
+    let delivery = Delivery::deserialize(body)?;
+    history.record(delivery.arrival());
+    if delivery.target_service == DEFERRING {
+        deferred.unbounded_send(delivery)?;
+        return Ok(Response::builder().status(202).header("hub-defer", LEASE_SECONDS).body(String::new())?);
+    }
+
+    tokio::time::sleep(WORK).await;
+    let (attempt, answer) = (delivery.attempt(), delivery.answer());
+    let status = match answer {
+        Answer::Done => 200,
+        Answer::Failed => 500,
+        Answer::Rejected => 422,
+    };
+    let reply = attempt.key.clone();
+    history.record(Event::Answered { attempt, answer });
+    Ok(Response::builder().status(status).body(reply)?)
+}
+
+/// What a sender has decided about a held message.
+pub(super) fn decision(key: &str, commits: bool) -> Event {
+    let key = key.to_owned();
+    if commits { Event::Released { key } } else { Event::Withdrawn { key, outcome: Withdrawal::Certain } }
+}
+
+pub(super) fn unix_second(time: &Value) -> anyhow::Result<i64> {
+    Ok(time.as_str().context("a time")?.parse::<jiff::Timestamp>()?.as_second())
+}
+
+fn unix_now() -> anyhow::Result<i64> {
+    Ok(SystemTime::UNIX_EPOCH.elapsed()?.as_secs().try_into()?)
+}
