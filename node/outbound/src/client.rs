@@ -213,6 +213,7 @@ impl Outbound {
             BodyWait::Whole => Duration::MAX,
         };
         let body_limit = call.body_limit;
+
         let mut deadline = pin!(sleep(call.timeout));
         let response = match self.send(call, deadline.as_mut()).await? {
             ResponseHead::Parsed(response) => response,
@@ -222,9 +223,12 @@ impl Outbound {
                 return Ok(FullResponse { response, content_type: None, body_end });
             }
         };
+
         let (mut head, incoming) = response.into_parts();
         let retry_after =
             head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).map(str::to_owned);
+
+        // The status stands, even if the body does not arrive in time.
         let mut body = BytesMut::new();
         let body_end = tokio::select! {
             biased;
@@ -232,6 +236,7 @@ impl Outbound {
             () = sleep(body_timeout) => BodyEnd::Failed(TransportError::Timeout),
             () = deadline => BodyEnd::Failed(TransportError::Timeout),
         };
+
         let defer = head.headers.get(HUB_DEFER).filter(|_| head.status.is_success());
         let defer = defer.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
         let response = CallResponse { status: head.status.as_u16(), retry_after, defer, body: body.freeze() };

@@ -60,6 +60,7 @@ impl Delivery<'_> {
         };
         let headers = self.headers(&id, &created_at, &body);
         let uri = self.uri()?;
+
         Some(Call {
             method: Method::POST,
             uri,

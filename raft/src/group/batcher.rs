@@ -59,10 +59,13 @@ impl<M: StateMachine> Batcher<M> {
                 self.queue.push(item);
                 self.linger().await;
             }
+
+            // What arrives during the wait for a permit goes into the same entry.
             let Some(permit) = self.acquire_permit().await else { return };
             while let Ok(item) = self.items.try_recv() {
                 self.queue.push(item);
             }
+
             leadership.mark_unchanged();
             match self.route() {
                 Route::Local(leader) => {
@@ -228,6 +231,8 @@ impl<M: StateMachine> Core<M> {
             let in_flight = InFlightEntry { core: Arc::clone(self), submitted, callers, _permit: permit };
             return self.write(leader, entry, move |result| in_flight.complete(result)).await;
         };
+
+        // The entry is refused. Each caller gets an entry of its own, so that only the one at fault is rejected.
         self.abandon(&submitted);
         let is_single_caller = callers.len() == 1;
         for (submitted, caller) in split_by_caller(submitted, callers) {

@@ -147,9 +147,7 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<C>>,
     ) -> BoxStream<'static, Result<AppendResult<C>, Status>> {
-        let record_contact = self.leader_contact_recorder();
-        let headroom = self.transport.headroom().clone();
-        let at_end = self.transport.headroom().clone();
+        // The stream ends at the first request of a deposed leader.
         let vote_hold = Arc::clone(&self.vote_hold);
         let deposed = Arc::new(OnceLock::new());
         let was_deposed = Arc::clone(&deposed);
@@ -157,11 +155,17 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
             let checked = vote_hold.check_leader(&request.vote).map_err(|refusal| deposed.set(refusal));
             futures::future::ready(checked.is_ok())
         });
+
+        // It also ends at the first entries for which the disk has no room.
+        let record_contact = self.leader_contact_recorder();
+        let headroom = self.transport.headroom().clone();
         let taken = requests.inspect(record_contact).take_while(move |request| {
             futures::future::ready(request.entries.is_empty() || disk_full_error(&headroom).is_none())
         });
         let responses = self.raft.append(taken.boxed()).map(|result| result.map_err(fatal_status));
+
         // The error makes the leader back off.
+        let at_end = self.transport.headroom().clone();
         let refusal = async move { was_deposed.get().cloned().or_else(|| disk_full_error(&at_end)).map(Err) };
         responses.chain(futures::stream::once(refusal).filter_map(futures::future::ready)).boxed()
     }

@@ -34,12 +34,14 @@ impl<M: StateMachine> Core<M> {
             proposals: batch.iter().map(proposal_to_proto).collect(),
             timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
         };
+
         let client = self.transport.inner.client(leader);
         let forwarded = tokio::select! {
             forwarded = tokio::time::timeout(limit, client.propose(request)) => Some(forwarded),
             () = self.leader_replaced(leader), if self.options.retry_indeterminate => None,
         };
         drop(permit);
+
         let Some(forwarded) = forwarded else {
             self.mark_indeterminate(batch, "the leader was replaced before it answered");
             return;

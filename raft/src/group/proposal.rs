@@ -227,6 +227,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
             return Err(ProposeError::NoLeader);
         }
         let Some(_permit) = core.limiter.try_acquire(bytes) else { return Err(ProposeError::Overloaded) };
+
         let write_state = Arc::new(WriteState::default());
         let (response, outcome) = oneshot::channel();
         let waiter =
@@ -235,8 +236,10 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
         if core.queue.send(QueueItem::Single(Proposal { submitted: proposal, waiter })).is_err() {
             return Err(ProposeError::Stopped);
         }
+
         let ended = tokio::time::timeout_at(deadline.into(), outcome).await;
         timer.observe_duration();
+
         let error = match ended {
             Ok(Ok(ProposalOutcome::Applied { index, reply: bytes })) => return decode_reply(index, &bytes),
             Ok(Ok(ProposalOutcome::Rejected(error))) => error,
@@ -248,6 +251,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
             Ok(Err(_)) => ProposeError::Unknown("this node is stopping".to_owned()),
             Err(_) => ProposeError::Unknown("no answer before the deadline".to_owned()),
         };
+
         if matches!(error, ProposeError::Unknown(_)) {
             core.metrics.unknown_outcomes.inc();
         }

@@ -198,6 +198,7 @@ impl SharedLog {
         // An empty append returns the end of the log.
         let complete = log.append([])?.end().0;
         let syncs_log = self.recent().is_none_or(|mut recent| recent.begin(&log, complete));
+
         let callback = SyncCallback {
             shared: Some(Arc::clone(self)),
             batch,

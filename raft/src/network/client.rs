@@ -172,14 +172,17 @@ impl NetStreamAppend<C> for PeerClient {
             if self.class == TrafficClass::Heartbeat {
                 return Ok(self.send_sequentially(input, option.hard_ttl()));
             }
+
             // Take a request before connecting: after a node was unreachable, openraft backs off in this call. If the connection
             // were refused first, openraft would retry without a backoff for as long as the node is away.
             let Some(first) = input.next().await else { return Ok(futures::stream::empty().boxed()) };
             let matched = first.prev_log_id.as_ref().map(LogId::index);
+
             let group = Arc::clone(&self.network.group);
             let requests = futures::stream::iter([first]).chain(input);
             let requests = requests.map(move |request| pb::append_request_to_proto(&group, request));
             let (requests, sending) = abortable(requests.boxed());
+
             let mut client = self.client(self.class);
             let call = client.append(Request::new(requests));
             let replies = self.call_with_timeout(RPCTypes::AppendEntries, OPEN_STREAM_TIMEOUT, call).await?;
@@ -187,6 +190,7 @@ impl NetStreamAppend<C> for PeerClient {
                 Ok(reply) => pb::append_reply_from_proto(&reply).map_err(malformed),
                 Err(status) => Err(rpc_error(&status)),
             });
+
             let mut force_purge_index = self.network.force_purge_index.clone();
             // Nothing that had to be purged before is sent on a new stream.
             force_purge_index.mark_unchanged();

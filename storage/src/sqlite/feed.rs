@@ -157,6 +157,7 @@ impl Feed {
             effects.due.iter().for_each(|target| listener.on_due(target));
             listener.on_ended(&effects.ended);
         }
+
         let mut free = Vec::new();
         {
             let mut state = self.state.lock();
@@ -169,14 +170,17 @@ impl Feed {
             for grant in effects.granted {
                 state.on_granted(grant);
             }
+
             // Anything proposed in an older term and not yet applied never will be.
             free.extend(state.cancel_reservations_before(effects.term));
             state.claim_requests.retain(|_, pending| !pending.abandoned || pending.term >= effects.term);
+
             if state.leading.is_some() {
                 state.due.extend(effects.due);
                 state.next_due = earlier(state.next_due, effects.next_due);
             }
         }
+
         self.release_slots(free);
         self.signal_ready.notify_one();
         self.unused_ready.notify_one();

@@ -93,6 +93,7 @@ impl WriteConnection {
         // This stays if the task panics or is dropped.
         let source = std::io::ErrorKind::Interrupted.into();
         session.failure = Some(DbError::File { during: "writing the applied entries", source });
+
         let committed_batches = Arc::clone(&self.committed_batches);
         self.tasks.spawn(async move {
             session.failure = session.write(changes, commit, &committed_batches).await.err();

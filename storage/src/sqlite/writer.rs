@@ -446,11 +446,13 @@ impl State {
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
         let Self { connection, machine, set, .. } = self;
         let (replies, mut effects) = apply::entries(connection, machine, set, node, entries).await?;
+
         // A reader would have to commit first, so read the messages to deliver here. Each is in the set, so none is left over.
         for grant in &mut effects.granted {
             let ids: Vec<MessageId> = grant.claims.iter().map(|claim| claim.message).collect();
             (grant.messages, _) = self.uncommitted_messages(&ids).await?;
         }
+
         self.mark = mark.clone();
         let first_batch = self.applied_batches.fetch_add(1, Ordering::AcqRel) + 1;
         let clock = self.machine.clock;
@@ -462,6 +464,7 @@ impl State {
         });
         transaction.commands += count;
         transaction.bytes += bytes + usize::try_from(effects.ended_bytes).unwrap_or(MAX_TRANSACTION_BYTES);
+
         if clock.since(transaction.since) >= MAX_TRANSACTION_AGE
             || transaction.commands >= MAX_TRANSACTION_COMMANDS
             || transaction.bytes >= MAX_TRANSACTION_BYTES

@@ -179,6 +179,7 @@ impl MessageStore for Store {
         if !inner.accepts_messages()? {
             return Err(StoreError::DiskLow);
         }
+
         // A large batch becomes a few commands, which the group writes together with those of other callers.
         let commands = insert_commands(messages, mode, *inner.options.backlog.get());
         let inserts = commands.into_iter().map(|(count, command)| inner.insert(count, command, deadline));

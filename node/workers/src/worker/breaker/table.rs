@@ -190,10 +190,12 @@ impl Handle {
     pub fn try_acquire(&self, service: &Service, is_retry: bool) -> Option<CallGuard> {
         let in_flight = self.0.with(service, |shared, target, context| {
             let Gate::Allow(permit) = shared.limit(target, context).gate else { return None };
+
             target.in_flight += 1;
             if !is_retry {
                 target.budget.first_attempt(shared.nanos());
             }
+
             let started = target.local.begin(permit, &context.config, context.now);
             Some(InFlight {
                 registered_at: target.registered_at,
@@ -202,6 +204,7 @@ impl Handle {
                 is_retry,
             })
         });
+
         if in_flight.is_none() {
             self.record_rejected(&service.name);
         }
@@ -258,6 +261,7 @@ impl Handle {
         random_below: impl Fn(u64) -> u64,
     ) -> Option<&'a Instance> {
         let Some(guard) = guard else { return random_instance(service, random_below) };
+
         self.0.with(service, |_, target, context| {
             let options = PickOptions {
                 failed,
@@ -266,6 +270,7 @@ impl Handle {
                     || target.local.window().consecutive() >= context.config.failure_threshold,
                 now: context.now,
             };
+
             let instance = target.outliers.choose(service, &options, load, random_below)?;
             guard.set_instance(|| target.outliers.begin(service, instance, context.now));
             Some(instance)

@@ -95,6 +95,7 @@ impl AttemptRunner {
             }
         };
         drop(slot);
+
         let message = &claimed.message;
         // The consumer of a deferred message cannot nack or extend before the deferral is stored.
         let is_deferred = matches!(settlement.outcome, SettleOutcome::Extend { .. });

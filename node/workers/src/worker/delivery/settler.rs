@@ -60,6 +60,7 @@ impl Settler {
         let mut writes_in_flight = FuturesUnordered::new();
         let mut gathered = Vec::new();
         let mut next = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+
         loop {
             // A few large writes have a higher throughput than many small ones.
             let queue_is_waiting = writes_in_flight.is_empty() && self.queue.waits_for_results();
@@ -70,6 +71,7 @@ impl Settler {
                 writes_in_flight.push(self.settle(std::mem::take(&mut gathered)));
                 next.set(tokio::time::sleep(self.interval));
             }
+
             let capacity = batch - gathered.len();
             tokio::select! {
                 Some(()) = writes_in_flight.next(), if !writes_in_flight.is_empty() => {}
@@ -79,6 +81,8 @@ impl Settler {
                 () = next.as_mut(), if !gathered.is_empty() && !next.is_elapsed() => {}
             }
         }
+
+        // No more results come: write the rest.
         if !gathered.is_empty() {
             writes_in_flight.push(self.settle(gathered));
         }
