@@ -124,7 +124,7 @@ impl ShutdownSignal {
     pub(super) fn new() -> Result<Self, Failure> {
         let on = |kind| signal(kind).map_err(Failure::failed);
         // Read before a handler is installed, which would change it.
-        let is_ignored = ignores_hangup(&std::fs::read_to_string("/proc/self/status").unwrap_or_default());
+        let is_ignored = hub_platform::ignores_hangup();
         let hangup = if is_ignored { None } else { Some(on(SignalKind::hangup())?) };
         Ok(Self { signals: [on(SignalKind::interrupt())?, on(SignalKind::terminate())?], hangup })
     }
@@ -138,13 +138,6 @@ impl ShutdownSignal {
             Some(_) = hangup => {}
         }
     }
-}
-
-/// Whether the kernel's status of a process says that it ignores SIGHUP.
-fn ignores_hangup(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 == 1)
 }
 
 /// A running cluster, its traffic, and what the terminal shows of them.
@@ -301,12 +294,6 @@ async fn poll_leaders(client: Client, sender: watch::Sender<Leaders>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn nohup_is_noticed() {
-        assert!(ignores_hangup("SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\n"));
-        assert!(!ignores_hangup("SigIgn:\t0000000000001000\n") && !ignores_hangup(""));
-    }
 
     #[test]
     fn rates_are_sane() {

@@ -3,7 +3,7 @@
 use hub_devtools::dev_cluster::PARENT_PID;
 use hub_node::config::ServeFlags;
 use hub_node::telemetry;
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, getppid};
 
 use super::{Failure, config};
 
@@ -33,8 +33,7 @@ fn exit_with_parent() -> Result<(), Failure> {
     let Ok(parent) = std::env::var(PARENT_PID) else { return Ok(()) };
     let parent = parent.parse().ok().and_then(Pid::from_raw);
     let parent = parent.ok_or_else(|| Failure::Usage(format!("{PARENT_PID} is not a PID")))?;
-    set_parent_process_death_signal(Some(Signal::KILL))
-        .map_err(|error| Failure::failed(std::io::Error::from(error)))?;
+    hub_platform::kill_with_parent().map_err(Failure::failed)?;
     // It may have ended before this was set.
     if getppid() == Some(parent) {
         Ok(())

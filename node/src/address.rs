@@ -154,8 +154,8 @@ async fn reachable_addr(local: SocketAddr, toward: Option<&HostPort>) -> Result<
             }
         }
     }
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").map_err(unknown)?;
-    Ok(HostPort { host: name.trim().to_ascii_lowercase(), port: local.port() }.to_string())
+    let name = hub_platform::hostname().map_err(unknown)?;
+    Ok(HostPort { host: name.to_ascii_lowercase(), port: local.port() }.to_string())
 }
 
 /// The source address of packets from this machine to `peer`. Nothing is sent.

@@ -1,5 +1,6 @@
 //! How many files and connections this process may have open at once.
 
+use hub_platform::max_open_files;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
@@ -10,8 +11,9 @@ const RESERVED_FILES: u64 = 512;
 /// Raises the limit as far as the system allows. Most shells begin with 1,024, and let a process ask for more.
 pub(crate) fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum
-        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+    let highest = max_open_files();
+    if current != highest
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum })
     {
         tracing::warn!(?current, ?maximum, %error, "this process cannot raise its limit of open files");
     }
@@ -21,5 +23,5 @@ pub(crate) fn raise_limit() {
 pub(crate) fn shortage(config: &Config) -> Option<(u64, u64)> {
     let wide = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let needed = wide(config.rest.max_connections) + u64::from(config.delivery.slots) + RESERVED_FILES;
-    getrlimit(Resource::Nofile).maximum.filter(|most| *most < needed).map(|most| (most, needed))
+    max_open_files().filter(|most| *most < needed).map(|most| (most, needed))
 }

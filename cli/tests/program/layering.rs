@@ -12,10 +12,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hub-core", &["hub-types"]),
     ("hub-tls", &["hub-types"]),
     ("hub-failpoint", &[]),
+    ("hub-platform", &[]),
     // They replace published crates that openraft and sqlx use.
     ("base2histogram", &[]),
     ("webpki-roots", &[]),
-    ("hub-raft", &["hub-core", "hub-failpoint", "hub-tls"]),
+    ("hub-raft", &["hub-core", "hub-failpoint", "hub-platform", "hub-tls"]),
     ("hub-storage", &["hub-core", "hub-tls", "hub-storage", "hub-test-servers"]),
     // Tests compare the document with what services get.
     ("hub-api", &["hub-types", "hub-core", "hub-tls", "hub-outbound"]),
@@ -24,13 +25,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hub-outbound", &["hub-core", "hub-tls"]),
     ("hub-telemetry", &["hub-core", "hub-tls"]),
     // Their tests use a real store.
-    ("hub-node-workers", &["hub-core", "hub-failpoint", "hub-storage", "hub-outbound"]),
+    ("hub-node-workers", &["hub-core", "hub-failpoint", "hub-platform", "hub-storage", "hub-outbound"]),
     (
         "hub-node",
         &[
             "hub-node-workers",
             "hub-telemetry",
             "hub-core",
+            "hub-platform",
             "hub-tls",
             "hub-raft",
             "hub-storage",
@@ -42,7 +44,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Its users must not compile the state machines of core.
     ("message-hub-client", &["hub-types", "hub-tls"]),
     // They start nodes as processes.
-    ("hub-devtools", &["hub-core", "hub-outbound", "message-hub-client"]),
+    ("hub-devtools", &["hub-core", "hub-outbound", "hub-platform", "message-hub-client"]),
     (
         "message-hub",
         &[
@@ -52,6 +54,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hub-storage",
             "hub-node",
             "hub-node-workers",
+            "hub-platform",
             "hub-devtools",
             "message-hub-client",
             "hub-test-servers",

@@ -358,7 +358,7 @@ fn replace_atomically(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()>
 /// From now on, only the user of this process can access the files that it creates. The database and the logs create their
 /// own files, so setting a mode for each file would not cover them all.
 fn set_private_umask() {
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(OTHERS_MODE_MASK));
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
 /// Whether the hub creates entries of this name in a data folder.

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use hub_platform::InterfaceTraffic;
 use hub_tls::Tls;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
-use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 
@@ -18,7 +18,9 @@ use crate::settings::Settings;
 /// # Errors
 /// A name is taken.
 pub fn register(registry: &Registry) -> Result<(), prometheus::Error> {
-    registry.register(Box::new(ProcessCollector::for_self()))?;
+    if let Some(process) = hub_platform::process_collector() {
+        registry.register(process)?;
+    }
     registry.register(Box::new(NetworkCollector::new()?))?;
     let build = IntGaugeVec::new(
         Opts::new("hub_build_info", "Version and build profile of this node; always 1"),
@@ -83,8 +85,8 @@ impl Collector for NetworkCollector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _reading = self.collect_lock.lock();
-        let table = std::fs::read_to_string("/proc/self/net/dev").unwrap_or_default();
-        for (interface, received, sent) in table.lines().filter_map(parse_interface) {
+        for InterfaceTraffic { name, received, sent } in hub_platform::network_traffic() {
+            let interface = name.as_str();
             self.received.with_label_values(&[interface]).set(received);
             self.sent.with_label_values(&[interface]).set(sent);
             for (total, now) in self.total.iter().zip([received, sent]) {
@@ -97,25 +99,9 @@ impl Collector for NetworkCollector {
     }
 }
 
-/// Parses name, bytes received and bytes sent from one line of `/proc/net/dev`.
-fn parse_interface(line: &str) -> Option<(&str, i64, i64)> {
-    let (name, numbers) = line.split_once(':')?;
-    let mut numbers = numbers.split_whitespace();
-    let received = numbers.next()?.parse().ok()?;
-    let sent = numbers.nth(7)?.parse().ok()?;
-    Some((name.trim(), received, sent))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn reads_an_interface() {
-        let line = "  eth0: 1500 10 0 0 0 0 0 0 2500 20 0 0 0 0 0 0";
-        assert_eq!(parse_interface(line), Some(("eth0", 1500, 2500)));
-        assert_eq!(parse_interface(" face |bytes packets"), None);
-    }
 
     #[test]
     fn shows_memory_cpu_and_network() {

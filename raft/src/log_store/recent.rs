@@ -11,12 +11,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use raft_log::RaftLog;
 use raft_log::chunked_wal::{ChunkId, Config};
-use rustix::fs::OFlags;
 
 use super::flush::LogTypes;
 use crate::durable;
@@ -67,9 +66,8 @@ impl RecentFile {
         plain.sync_all()?;
         File::open(dir)?.sync_all()?;
         let buffer = Box::new(AlignedBuffer([0; MAX_RECORD_SIZE]));
-        let flags = OFlags::DIRECT.bits().cast_signed();
-        let direct = OpenOptions::new().write(true).custom_flags(flags).open(&path);
-        // Some file systems refuse to write single sectors directly. Then write through the page cache.
+        let direct = hub_platform::open_direct(&path);
+        // Some systems and file systems refuse to write single sectors directly. Then write through the page cache.
         let (sector, _) = buffer.0.split_at(SECTOR_SIZE);
         let probed = direct.and_then(|file| file.write_all_at(sector, 0).map(|()| file));
         let file = probed.unwrap_or(plain);

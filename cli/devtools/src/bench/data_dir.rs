@@ -2,85 +2,28 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
+use hub_platform::FileSystem;
 use tempfile::TempDir;
 
 use super::Error;
 
-const TMPFS: u64 = 0x0102_1994;
-const RAMFS: u64 = 0x8584_58f6;
+/// The file system of `folder`, if the system names it. One in memory is refused.
+fn disk_file_system(folder: &Path) -> Result<Option<FileSystem>, Error> {
+    let fail = |source| Error::Folder { path: folder.to_owned(), source };
+    let path = folder.canonicalize().map_err(fail)?;
 
-/// The file system that holds a folder.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct FileSystem {
-    /// `ext4`, `xfs`, …
-    pub kind: String,
-    /// Where it is mounted.
-    pub mounted_at: String,
-    /// What is mounted.
-    pub device: String,
-}
-
-impl FileSystem {
-    /// The file system of `folder`.
-    ///
-    /// # Errors
-    /// When it cannot be determined, or is in memory.
-    pub fn of(folder: &Path) -> Result<Self, Error> {
-        let fail = |source| Error::Folder { path: folder.to_owned(), source };
-        let path = folder.canonicalize().map_err(fail)?;
-        let stat = rustix::fs::statfs(&path).map_err(|error| fail(error.into()))?;
-        let mounts = std::fs::read_to_string("/proc/self/mountinfo").map_err(fail)?;
-        let found = find_mount(&mounts, &path).unwrap_or_else(|| Self {
-            kind: format!("type {:#x}", stat.f_type),
-            mounted_at: "?".to_owned(),
-            device: "?".to_owned(),
-        });
-        #[expect(
-            clippy::cast_sign_loss,
-            reason = "magic numbers are bit patterns; their width differs by platform"
-        )]
-        let magic = (stat.f_type as u64) & 0xffff_ffff;
-        if magic == TMPFS || magic == RAMFS {
-            return Err(Error::InMemoryFileSystem { path, kind: found.kind });
-        }
-        Ok(found)
+    match hub_platform::file_system(&path).map_err(fail)? {
+        Some(found) if found.is_in_memory => Err(Error::InMemoryFileSystem { path, kind: found.kind }),
+        found => Ok(found),
     }
-}
-
-impl std::fmt::Display for FileSystem {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} ({} at {})", self.kind, self.device, self.mounted_at)
-    }
-}
-
-/// The mount with the longest path that contains `path`. Of several mounts at the same path, the last one hides the others.
-fn find_mount(mounts: &str, path: &Path) -> Option<FileSystem> {
-    let mut best: Option<(usize, FileSystem)> = None;
-    for line in mounts.lines() {
-        let Some((before, after)) = line.split_once(" - ") else { continue };
-        let Some(mount_point) = before.split(' ').nth(4) else { continue };
-        let mut rest = after.split(' ');
-        let (Some(kind), Some(device)) = (rest.next(), rest.next()) else { continue };
-        let longer = best.as_ref().is_none_or(|(length, _)| mount_point.len() >= *length);
-        if longer && path.starts_with(mount_point) {
-            let found = FileSystem {
-                kind: kind.to_owned(),
-                mounted_at: mount_point.to_owned(),
-                device: device.to_owned(),
-            };
-            best = Some((mount_point.len(), found));
-        }
-    }
-    best.map(|(_, found)| found)
 }
 
 /// A folder for one measurement, on a disk, removed afterwards.
 #[derive(Debug)]
 pub struct TempDataDir {
     folder: TempDir,
-    /// Its file system.
-    pub file_system: FileSystem,
+    /// Its file system, if the system names it.
+    pub file_system: Option<FileSystem>,
 }
 
 impl TempDataDir {
@@ -95,7 +38,7 @@ impl TempDataDir {
             move |source| Error::Folder { path, source }
         };
         std::fs::create_dir_all(&parent).map_err(fail(&parent))?;
-        let file_system = FileSystem::of(&parent)?;
+        let file_system = disk_file_system(&parent)?;
         let folder = tempfile::Builder::new()
             .prefix("message-hub-bench-")
             .tempdir_in(&parent)
@@ -108,7 +51,7 @@ impl TempDataDir {
     /// # Errors
     /// When the disk fails.
     pub fn sync_file_system(&self) -> Result<(), Error> {
-        let synced = std::fs::File::open(self.path()).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
+        let synced = hub_platform::sync_file_system(self.path());
         synced.map_err(|source| Error::Folder { path: self.path().to_owned(), source })
     }
 
@@ -122,20 +65,6 @@ impl TempDataDir {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MOUNTS: &str = "\
-22 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw
-30 22 0:25 / /tmp rw - tmpfs tmpfs rw
-31 22 8:2 / /data rw shared:7 - xfs /dev/sdb rw
-";
-
-    #[test]
-    fn the_longest_mount_counts() {
-        let at = |path: &str| find_mount(MOUNTS, Path::new(path)).unwrap().kind;
-        assert_eq!(at("/tmp/x"), "tmpfs");
-        assert_eq!(at("/data/x/y"), "xfs");
-        assert_eq!(at("/database"), "ext4");
-    }
 
     #[test]
     fn memory_is_refused() {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hub_core::error::code;
 use hub_core::id::ServiceName;
+use hub_platform::{HAS_PROCESS_USAGE, ProcessUsage, process_usage};
 use message_hub_client::ClusterView;
 use message_hub_client::{self as client, Call, Client, segment};
 use secrecy::SecretString;
@@ -17,7 +18,6 @@ use serde_json::json;
 use url::Url;
 
 use super::branches::BranchLedger;
-use super::usage::Usage;
 use super::{Connection, Error, FileSystem, NodeUsage, Origin, Receiver, SharedLedger, TempDataDir};
 use crate::dev_cluster::{self, DevCluster};
 
@@ -119,7 +119,7 @@ impl Harness {
                 urls: cluster.urls(),
                 token: cluster.token(&sender)?,
                 cluster: Some(cluster),
-                file_system: Some(data_dir.file_system.clone()),
+                file_system: data_dir.file_system.clone(),
                 data_dir: Some(data_dir),
                 ledger,
                 receiver,
@@ -323,16 +323,20 @@ impl Harness {
         Ok(Connection::new(Origin::new(url, self.token.as_ref())?))
     }
 
-    /// The resources that each of our own nodes has used so far.
-    pub(super) fn usage(&self) -> Vec<Usage> {
+    /// The resources that each of our own nodes has used so far; empty if the system does not count them.
+    pub(super) fn usage(&self) -> Vec<ProcessUsage> {
+        if !HAS_PROCESS_USAGE {
+            return Vec::new();
+        }
+
         let nodes = self.cluster.as_ref().map(DevCluster::nodes).unwrap_or_default();
-        nodes.iter().map(|node| node.pid().and_then(Usage::of).unwrap_or_default()).collect()
+        nodes.iter().map(|node| node.pid().and_then(process_usage).unwrap_or_default()).collect()
     }
 
     /// The resources that each of our own nodes has used since `before`.
-    pub(super) async fn used_since(&self, before: &[Usage]) -> Vec<NodeUsage> {
+    pub(super) async fn used_since(&self, before: &[ProcessUsage]) -> Vec<NodeUsage> {
         let view = self.view().await.ok();
-        let used = |(position, (before, now)): (usize, (&Usage, Usage))| {
+        let used = |(position, (before, now)): (usize, (&ProcessUsage, ProcessUsage))| {
             let id = self.cluster.as_ref().and_then(|cluster| cluster.node_id(position));
             let leads = view
                 .iter()

@@ -63,11 +63,11 @@ pub struct Report {
     pub failures: BTreeMap<String, u64>,
     /// Bytes written to disk by all nodes together, for each accepted message (or operation).
     pub written_bytes_per_message: Option<f64>,
-    /// The usage of each node, if the cluster is our own.
+    /// The usage of each node, if the cluster is our own and the system counts it.
     pub node_usage: Vec<NodeUsage>,
-    /// Seconds of processor time used by the generator and the receiver.
-    pub generator_cpu_s: f64,
-    /// The file system of the nodes' data; absent if the cluster is not our own.
+    /// Seconds of processor time used by the generator and the receiver; absent if the system does not count them.
+    pub generator_cpu_s: Option<f64>,
+    /// The file system of the nodes' data; absent if the cluster is not our own, or the system does not name it.
     pub file_system: Option<FileSystem>,
     /// Processors of this machine.
     pub processors: usize,
@@ -119,7 +119,9 @@ impl Report {
         for usage in &self.node_usage {
             line(&format!("node {}", usage.node), usage.to_string());
         }
-        line("generator and receiver", format!("{:.1} s CPU", self.generator_cpu_s));
+        if let Some(seconds) = self.generator_cpu_s {
+            line("generator and receiver", format!("{seconds:.1} s CPU"));
+        }
         if let Some(fs) = &self.file_system {
             line("file system", fs.to_string());
         }

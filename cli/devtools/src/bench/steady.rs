@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hub_core::hash::StableHash;
 use hub_core::topic::copy_id;
+use hub_platform::{HAS_PROCESS_USAGE, process_usage};
 use hyper::{Method, StatusCode, Uri};
 use message_hub_client::{AcceptedView, source};
 use serde::Deserialize;
@@ -13,7 +14,6 @@ use serde::Deserialize;
 use super::connection::HttpResponse;
 use super::consumers::{self, Consumers};
 use super::harness::{SENDER, TOPIC};
-use super::usage::Usage;
 use super::{Connection, Error, Harness, Load, LoadClient, LoadResult, Report, SharedLedger, verify};
 
 /// How long to wait for an answer.
@@ -103,14 +103,14 @@ pub async fn run(
         harness.ledger.lose_one();
     }
     let before = harness.usage();
-    let own_before = Usage::of(std::process::id()).unwrap_or_default();
+    let own_before = process_usage(std::process::id()).unwrap_or_default();
     let delivered_before = harness.ledger.lock().totals().delivered;
     progress(&format!("measuring for {:.0} s", options.duration.as_secs_f64()));
     let outcome = Load { duration: options.duration, rate: options.rate }.run(&mut clients).await?;
     let delivered = harness.ledger.lock().totals().delivered.saturating_sub(delivered_before);
-    let own_used = Usage::of(std::process::id()).unwrap_or_default().cpu_s - own_before.cpu_s;
+    let own_used = process_usage(std::process::id()).unwrap_or_default().cpu_s - own_before.cpu_s;
     let mut report = report(harness, options, &outcome, delivered);
-    report.generator_cpu_s = own_used;
+    report.generator_cpu_s = HAS_PROCESS_USAGE.then_some(own_used);
     if matches!(options.operation, Operation::PulledBatch(_)) {
         // A client whose call has failed leaves messages behind.
         consumers = Some(Consumers::start(harness)?);
@@ -121,7 +121,7 @@ pub async fn run(
     report.failures.extend(consumers.into_iter().flat_map(Consumers::stop));
     report.node_usage = harness.used_since(&before).await;
     let written: u64 = report.node_usage.iter().map(|usage| usage.written_bytes).sum();
-    if harness.cluster.is_some() && outcome.units > 0 {
+    if !report.node_usage.is_empty() && outcome.units > 0 {
         report.written_bytes_per_message = Some(written as f64 / outcome.units as f64);
     }
     Ok(report)
@@ -214,7 +214,7 @@ fn report(harness: &Harness, options: &SteadyOptions, outcome: &LoadResult, deli
         failures: outcome.failures.clone(),
         written_bytes_per_message: None,
         node_usage: Vec::new(),
-        generator_cpu_s: 0.0,
+        generator_cpu_s: None,
         file_system: harness.file_system.clone(),
         processors: std::thread::available_parallelism().map_or(1, usize::from),
     }

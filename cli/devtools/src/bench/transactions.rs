@@ -168,7 +168,7 @@ pub async fn run(
         half_done: agreement.half_done,
         unanswered: agreement.unanswered,
         failures: outcome.failures,
-        written_bytes_per_transaction: per_transaction(written).filter(|_| harness.cluster.is_some()),
+        written_bytes_per_transaction: per_transaction(written).filter(|_| !node_usage.is_empty()),
         node_usage,
         file_system: harness.file_system.clone(),
         processors: std::thread::available_parallelism().map_or(1, usize::from),

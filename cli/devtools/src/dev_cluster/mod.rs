@@ -6,7 +6,6 @@ mod error;
 mod folder;
 mod node;
 mod options;
-mod watch;
 
 pub use cluster::DevCluster;
 pub use endpoints::Endpoints;

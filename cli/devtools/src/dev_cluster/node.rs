@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use hub_platform::FolderWatcher;
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use url::Url;
 
-use super::watch::FolderWatcher;
 use super::{Endpoints, Error, PARENT_PID, folder};
 
 /// Environment variables that every node inherits. Others could change the settings of a measurement by accident, so `dev` passes

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use hub_core::time::Timestamp;
-use rustix::time::{ClockId, clock_gettime};
 
 /// The clocks that a node reads. Tests supply their own.
 pub trait TimeSource: Send + Sync + 'static {
@@ -40,8 +39,7 @@ impl TimeSource for SystemTimeSource {
     }
 
     fn since_boot(&self) -> Duration {
-        let time = clock_gettime(ClockId::Boottime);
-        Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
+        hub_platform::since_boot()
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the adapter of the Clock port")]

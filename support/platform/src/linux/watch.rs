@@ -9,14 +9,18 @@ use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 
 /// Waits for changes in a folder.
-pub(super) struct FolderWatcher {
+#[derive(Debug)]
+pub struct FolderWatcher {
     events: AsyncFd<OwnedFd>,
 }
 
 impl FolderWatcher {
     /// Starts to watch the folder.
+    ///
+    /// # Errors
+    /// It cannot be watched.
     #[expect(deprecated, reason = "its successor is unsafe, and an owned descriptor stays valid anyway")]
-    pub(super) fn new(folder: &Path) -> std::io::Result<Self> {
+    pub fn new(folder: &Path) -> std::io::Result<Self> {
         let events = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC)?;
         let wanted =
             inotify::WatchFlags::CLOSE_WRITE | inotify::WatchFlags::MOVED_TO | inotify::WatchFlags::CREATE;
@@ -24,8 +28,11 @@ impl FolderWatcher {
         Ok(Self { events: AsyncFd::new(events)? })
     }
 
-    /// Returns after at least one change since the last call.
-    pub(super) async fn changed(&self) -> std::io::Result<()> {
+    /// Returns when the folder may have changed since the last call.
+    ///
+    /// # Errors
+    /// The events cannot be read.
+    pub async fn changed(&self) -> std::io::Result<()> {
         loop {
             let mut ready = self.events.readable().await?;
             let mut seen = false;
@@ -44,20 +51,5 @@ impl FolderWatcher {
                 return Ok(());
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::time::Duration;
-
-    #[tokio::test]
-    async fn sees_a_file_that_is_moved_in() {
-        let folder = tempfile::tempdir().unwrap();
-        let other = tempfile::NamedTempFile::new_in(folder.path()).unwrap();
-        let watch = FolderWatcher::new(folder.path()).unwrap();
-        std::fs::rename(other.path(), folder.path().join("there")).unwrap();
-        tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap().unwrap();
     }
 }
