@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use hub_core::error::code;
-use hub_core::message::{Filter, Record, Status};
+use hub_core::message::{Filter, Status};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -55,7 +55,16 @@ async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) ->
 
     // A message that the caller may not see must not lead to its saga or its transaction.
     page.items.retain(|record| caller.can_see(&record.message));
-    load_reasons(&hub, &mut page.items).await?;
+
+    // The last attempt of a dead letter has the target's reason. `entries` sorts the messages again.
+    let mut dead: Vec<_> = page.items.extract_if(.., |record| record.status == Status::DeadLetter).collect();
+    if !dead.is_empty() {
+        let deadline = hub.deadline();
+        hub.store_call(deadline, hub.store.load_last_attempts(&mut dead, deadline))
+            .await
+            .map_err(read_problem)?;
+    }
+    page.items.extend(dead);
 
     let state = hub.view.current();
     let (sagas, found) = if caller.require_any(&SCOPES).is_ok() {
@@ -70,22 +79,4 @@ async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) ->
         more_messages: page.next.is_some(),
         more_transactions: found.is_cut_short,
     })
-}
-
-/// Gives each dead letter its last attempt, which has the target's reason.
-async fn load_reasons(hub: &Hub, records: &mut [Record]) -> Result<(), Problem> {
-    let dead = records.iter().filter(|record| record.status == Status::DeadLetter);
-    let ids: Vec<_> = dead.map(|record| record.message.id).collect();
-    if ids.is_empty() {
-        return Ok(());
-    }
-
-    let deadline = hub.deadline();
-    let attempts = hub.store.last_attempts(&ids, deadline);
-    let mut attempts = hub.store_call(deadline, attempts).await.map_err(read_problem)?;
-
-    for record in records {
-        record.attempts.extend(attempts.remove(&record.message.id));
-    }
-    Ok(())
 }
