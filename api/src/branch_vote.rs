@@ -17,7 +17,7 @@ pub struct BranchVote {
     #[schema(value_type = String)]
     pub service: ServiceName,
     /// `prepared`, `read_only` or `no`; null if the cluster does not know.
-    #[schema(value_type = Option<String>, required = true, example = "no")]
+    #[schema(value_type = Option<crate::enums::Vote>, required = true)]
     pub vote: Option<&'static str>,
     /// Why not: in the participant's words, or why it could not be asked.
     #[serde(skip_serializing_if = "Option::is_none")]

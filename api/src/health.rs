@@ -91,7 +91,7 @@ fn check_lines(readiness: &Readiness) -> Vec<String> {
 #[schema(as = Health)]
 pub struct HealthReport {
     /// `ok`, `degraded` or `failing`: the worst of the checks.
-    #[schema(value_type = String, example = "ok")]
+    #[schema(value_type = crate::enums::CheckStatus)]
     pub status: &'static str,
     /// The node.
     pub node_id: u64,
@@ -120,7 +120,7 @@ pub struct Leaders {
 #[schema(as = Check)]
 pub struct CheckView {
     /// `ok`, `degraded` or `failing`.
-    #[schema(value_type = String, example = "ok")]
+    #[schema(value_type = crate::enums::CheckStatus)]
     pub status: &'static str,
     /// Details of the result.
     pub detail: String,

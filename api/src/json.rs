@@ -5,6 +5,7 @@ mod shape;
 pub use shape::{Fields, Shape, first_items, shape_of};
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -16,9 +17,6 @@ use serde_path_to_error::Segment;
 
 use self::shape::{MAX_FIELDS, as_str, type_name};
 use crate::problem::Problem;
-
-/// The strings of an array.
-pub type Texts<'a> = Vec<Cow<'a, str>>;
 
 /// The body as text.
 ///
@@ -36,10 +34,7 @@ pub fn text(bytes: &[u8]) -> Result<&str, Problem> {
 }
 
 /// Starts to read a body that should be an object. Errors in its fields are added to `errors`.
-///
-/// # Errors
-/// `NOT_JSON` if the body is not JSON.
-pub fn read_object<'a, 'e>(
+fn read_object<'a, 'e>(
     body: &'a [u8],
     errors: &'e mut Vec<FieldError>,
 ) -> Result<Reader<'a, 'static, 'e>, Problem> {
@@ -56,9 +51,7 @@ pub fn read_fields<'a, T>(
     read: impl FnOnce(&mut Reader<'a, '_, '_>) -> T,
 ) -> Result<(T, Vec<FieldError>), Problem> {
     let mut errors = Vec::new();
-    let mut reader = read_object(body, &mut errors)?;
-    let value = read(&mut reader);
-    reader.finish();
+    let value = read_object(body, &mut errors)?.read(read);
     Ok((value, errors))
 }
 
@@ -184,6 +177,13 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         Self { fields, path, errors, not_an_object }
     }
 
+    /// Takes the fields with `read`, and reports those that it leaves.
+    pub fn read<T>(mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let value = read(&mut self);
+        self.finish();
+        value
+    }
+
     /// Takes a value as text; null counts as a value.
     pub fn raw(&mut self, name: &str) -> Option<&'a RawValue> {
         let at = self.fields.iter().position(|(key, _)| key == name)?;
@@ -203,6 +203,11 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
             self.wrong_type(name, "a string", value);
         }
         text
+    }
+
+    /// Takes a copy of a string.
+    pub fn string(&mut self, name: &str) -> Option<String> {
+        self.text(name).map(Cow::into_owned)
     }
 
     /// Takes a string that must be there.
@@ -237,13 +242,13 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes an object whose values are strings, in its order; duplicate names are reported.
-    pub fn pairs(&mut self, name: &str) -> Option<Vec<(Cow<'a, str>, Cow<'a, str>)>> {
-        self.object(name, |mut inner| {
+    pub fn pairs(&mut self, name: &str) -> Option<Vec<(String, String)>> {
+        self.object(name, |inner| {
             let fields = std::mem::take(&mut inner.fields);
             let mut pairs = Vec::with_capacity(fields.len());
             for (key, value) in fields {
                 match as_str(value) {
-                    Some(text) => pairs.push((key, text)),
+                    Some(text) => pairs.push((key.into_owned(), text.into_owned())),
                     None => inner.wrong_type(&key, "a string", value),
                 }
             }
@@ -252,14 +257,14 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes an object whose values are arrays of at most `max` strings.
-    pub fn text_lists(&mut self, name: &str, max: usize) -> Option<Vec<(Cow<'a, str>, Texts<'a>)>> {
-        self.object(name, |mut inner| {
+    pub fn text_lists(&mut self, name: &str, max: usize) -> Option<BTreeMap<String, Vec<String>>> {
+        self.object(name, |inner| {
             let names: Vec<_> = inner.fields.iter().map(|(name, _)| name.clone()).collect();
             names
                 .into_iter()
                 .map(|name| {
                     let texts = inner.texts(&name, max).unwrap_or_default();
-                    (name, texts)
+                    (name.into_owned(), texts)
                 })
                 .collect()
         })
@@ -276,10 +281,17 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes a whole number of `min` to `max`.
-    pub fn number(&mut self, name: &str, min: u64, max: u64) -> Option<u64> {
+    pub fn number<T: TryFrom<u64> + PartialOrd + Display>(
+        &mut self,
+        name: &str,
+        min: T,
+        max: T,
+    ) -> Option<T> {
         let value = self.value(name)?;
-        match parse_integer(value.get()).and_then(|number| u64::try_from(number).ok()) {
-            Some(number) if (min..=max).contains(&number) => Some(number),
+        let number = parse_integer(value.get()).and_then(|number| u64::try_from(number).ok());
+
+        match number.and_then(|number| T::try_from(number).ok()) {
+            Some(number) if min <= number && number <= max => Some(number),
             _ => {
                 self.invalid(name, format!("must be a whole number from {min} to {max}"));
                 None
@@ -288,15 +300,15 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes a whole number of `min` to `max` that must be there.
-    pub fn required_number(&mut self, name: &str, min: u64, max: u64) -> Option<u64> {
+    pub fn required_number(&mut self, name: &str, min: u32, max: u32) -> Option<u32> {
         self.required(name, |reader, name| reader.number(name, min, max))
     }
 
-    /// Takes an object and reads it with `read`.
-    pub fn object<T>(&mut self, name: &str, read: impl FnOnce(Reader<'a, '_, '_>) -> T) -> Option<T> {
+    /// Takes an object and reads it with `read`. Reports the fields that `read` leaves.
+    pub fn object<T>(&mut self, name: &str, read: impl FnOnce(&mut Reader<'a, '_, '_>) -> T) -> Option<T> {
         let value = self.value(name)?;
         let path = Path::Key(self.path, name);
-        Some(read(Reader::new(shape_of(value), &path, self.errors)))
+        Some(Reader::new(shape_of(value), &path, self.errors).read(read))
     }
 
     /// Takes an array of at most `max` items and reads each with `read`.
@@ -321,13 +333,13 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
     }
 
     /// Takes an array of strings.
-    pub fn texts(&mut self, name: &str, max: usize) -> Option<Texts<'a>> {
+    pub fn texts(&mut self, name: &str, max: usize) -> Option<Vec<String>> {
         self.array(name, max, |item, path, errors| {
             let text = as_str(item);
             if text.is_none() {
                 FieldError::invalid(path.pointer(), type_mismatch("a string", item)).add_to(errors);
             }
-            text
+            text.map(Cow::into_owned)
         })
     }
 
@@ -405,15 +417,12 @@ mod tests {
     fn read(text: &str) -> (Option<String>, Option<u64>, Vec<String>) {
         let mut errors = Vec::new();
         let mut reader = Reader::new(serde_json::from_str(text).unwrap(), &Path::Root, &mut errors);
-        let name = reader.text("name").map(Cow::into_owned);
+        let name = reader.string("name");
         let size = reader.number("size", 1, 10);
         if reader.value("mode").is_some() {
             reader.unsupported_value("mode");
         }
-        reader.object("inner", |mut inner| {
-            inner.text("a");
-            inner.finish();
-        });
+        reader.object("inner", |inner| inner.text("a"));
         reader.finish();
         (name, size, errors.into_iter().map(|error| format!("{} {}", error.pointer, error.detail)).collect())
     }

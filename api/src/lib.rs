@@ -3,6 +3,7 @@
 pub mod auth;
 mod branch_vote;
 mod challenge;
+pub mod enums;
 mod extract;
 pub mod health;
 mod hub;

@@ -15,7 +15,6 @@ use utoipa::ToSchema;
 
 use crate::branch_vote::BranchVote;
 use crate::challenge::challenge;
-
 /// The media type of problems.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
@@ -115,6 +114,7 @@ pub struct Body<'a> {
     /// `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`, once it is
     /// decided.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::RequestOutcome>)]
     outcome: Option<&'static str>,
     /// The message that the problem is about.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -124,6 +124,7 @@ pub struct Body<'a> {
     message_ids: Option<&'a [Option<String>]>,
     /// The state of the message that did not allow the change.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::MessageStatus>)]
     message_status: Option<&'static str>,
     /// The result for each message of an atomic batch.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,7 +139,7 @@ pub struct Body<'a> {
     saga_open: Option<bool>,
     /// Which bound of the target's backlog is reached: `count`, `bytes` or `age`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, example = "count")]
+    #[schema(value_type = Option<crate::enums::BacklogBound>)]
     bound: Option<&'static str>,
     /// The transaction that the problem is about.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -146,7 +147,7 @@ pub struct Body<'a> {
     transaction_id: Option<TransactionId>,
     /// The current state of the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, example = "aborting")]
+    #[schema(value_type = Option<crate::enums::TransactionStatus>)]
     transaction_status: Option<Status>,
     /// False: the transaction should have been prepared or committed, but was rolled back.
     #[serde(skip_serializing_if = "Option::is_none")]

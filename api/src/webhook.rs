@@ -69,7 +69,7 @@ pub struct ParticipantCall {
     /// Your part of it.
     pub branch: String,
     /// `prepare`, `commit` or `abort`.
-    #[schema(example = "prepare")]
+    #[schema(value_type = crate::enums::ParticipantPhase)]
     pub phase: String,
     /// What all participants are told.
     #[schema(value_type = Object)]
@@ -86,7 +86,7 @@ pub struct ParticipantCall {
 pub struct ParticipantAnswer {
     /// What it has done. Without it, the status code alone counts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(example = "prepared")]
+    #[schema(value_type = Option<crate::enums::ParticipantState>)]
     pub state: Option<String>,
     /// Why it refuses. `stale_epoch` refuses the call of a former leader.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,10 +2,13 @@
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use hub_core::access::Scope;
 use hub_core::parse;
 use hub_types::command::ADDRESS_PLACEHOLDER;
+use hub_types::enums::UnknownWord;
 use serde_json::value::RawValue;
 use url::Url;
 
@@ -52,6 +55,19 @@ impl Scopes {
 /// The words of an argument that can be repeated, and can hold several words separated by commas.
 pub(crate) fn split_list(given: &[String]) -> Vec<&str> {
     given.iter().flat_map(|text| parse::list(text)).collect()
+}
+
+/// Parses an enum of the API, and lists its `words` in the help.
+pub(crate) fn one_of<T>(words: &'static [&'static str]) -> impl TypedValueParser<Value = T>
+where
+    T: FromStr<Err = UnknownWord> + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(words.iter().copied()).try_map(|word: String| word.parse::<T>())
+}
+
+/// A number for a field of the API. One that does not fit is out of range too, and the hub says so.
+pub(crate) fn saturate(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
 }
 
 /// The path, with the home folder in place of `~` or `$HOME`. Read every path of the command line with this: the shell does not

@@ -3,11 +3,12 @@
 use clap::Subcommand;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use message_hub_client::{Answer, Call, push_query, segment};
-use serde::Serialize;
-use serde_json::Value;
+use message_hub_client::{
+    Answer, BreakerConfigInput, BreakerInput, Call, ModeInput, ResetInput, push_query, segment,
+};
+use serde_json::{Value, json};
 
-use super::arg_parsers::json_text;
+use super::arg_parsers::{json_text, saturate};
 use super::args::ClientArgs;
 use super::messages::PageArgs;
 use super::output::Column;
@@ -92,69 +93,71 @@ struct OverrideArgs {
 }
 
 /// The settings of a breaker; the units are those of the interface.
-#[derive(Debug, clap::Args, Serialize)]
+#[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  message-hub breakers config demo --failure-threshold 3 --slow-ms 2000\n  message-hub breakers \
 config demo --defaults"
 )]
 struct SettingsArgs {
     /// The service.
-    #[serde(skip)]
     service: ServiceName,
     /// All settings as JSON; @FILE reads a file, - standard input.
-    #[serde(skip)]
     #[arg(long, value_name = "JSON|@FILE|-", conflicts_with_all = ["defaults", "reset_timeout_s",
         "failure_threshold", "window_s", "min_calls", "failure_rate", "slow_ms", "slow_rate", "success_threshold", "max_open_s", "reason"])]
     json: Option<String>,
     /// Go back to the cluster's defaults.
-    #[serde(skip)]
     #[arg(long, conflicts_with_all = ["reset_timeout_s", "failure_threshold", "window_s", "min_calls", "failure_rate",
         "slow_ms", "slow_rate", "success_threshold", "max_open_s"])]
     defaults: bool,
     /// How long the breaker stays open the first time, in whole seconds [default: 60s].
     #[arg(long = "reset-timeout", value_parser = time_args::parse_seconds, value_name = "DURATION")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     reset_timeout_s: Option<u64>,
     /// Failures in a row after which a node reports the target as unhealthy [default: 5].
     #[arg(long, value_name = "N")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     failure_threshold: Option<u32>,
     /// Period over which rates are measured, in whole seconds [default: 30s].
     #[arg(long = "window", value_parser = time_args::parse_seconds, value_name = "DURATION")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     window_s: Option<u64>,
     /// Fewest calls in that period for a rate to count [default: 20].
     #[arg(long, value_name = "N")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     min_calls: Option<u32>,
     /// Share of failed calls that opens the breaker, 0.001 to 1 [default: 0.5].
     #[arg(long, value_name = "RATE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     failure_rate: Option<f64>,
     /// Calls that take longer than this many milliseconds are slow [default: none].
     #[arg(long, value_name = "MS")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     slow_ms: Option<u32>,
     /// Share of slow calls that opens the breaker, 0.001 to 1 [default: 0.8].
     #[arg(long, value_name = "RATE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     slow_rate: Option<f64>,
     /// Successful deliveries that close the breaker [default: 2].
     #[arg(long, value_name = "N")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     success_threshold: Option<u32>,
     /// Longest time that the breaker stays open, in whole seconds [default: 15m].
     #[arg(long = "max-open", value_parser = time_args::parse_seconds, value_name = "DURATION")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_open_s: Option<u64>,
     /// Why, for the record.
     #[arg(long)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     /// Only if this is still its epoch.
-    #[serde(skip)]
     #[arg(long, value_name = "EPOCH")]
     if_match: Option<u64>,
+}
+
+impl SettingsArgs {
+    fn input(&self) -> BreakerInput {
+        BreakerInput {
+            reset_timeout_s: self.reset_timeout_s.map(saturate),
+            failure_threshold: self.failure_threshold,
+            window_s: self.window_s.map(saturate),
+            min_calls: self.min_calls,
+            failure_rate: self.failure_rate,
+            slow_ms: self.slow_ms,
+            slow_rate: self.slow_rate,
+            success_threshold: self.success_threshold,
+            max_open_s: self.max_open_s.map(saturate),
+        }
+    }
 }
 
 const BASE: &str = "/api/v1/circuit-breakers";
@@ -328,15 +331,6 @@ fn show_breaker(output: Output, response: &Answer) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The body of an operator's change.
-#[derive(Serialize)]
-struct ChangeBody<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    until: Option<Timestamp>,
-}
-
 fn build_call(command: &Command) -> Result<Call, Failure> {
     Ok(match command {
         Command::List { state, page } => {
@@ -348,11 +342,11 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::Show { service, events } => {
             Call::get(breaker_path(service, if *events { "/events" } else { "" }))
         }
-        Command::Reset(change) => change_call(change, "/reset")?,
-        Command::Auto(change) => change_call(change, "/auto")?,
-        Command::ForceOpen(hold) => override_call(hold, "/force-open")?,
-        Command::ForceClose(hold) => override_call(hold, "/force-close")?,
-        Command::Observe(hold) => override_call(hold, "/observe")?,
+        Command::Reset(change) => change_call(change, "/reset"),
+        Command::Auto(change) => change_call(change, "/auto"),
+        Command::ForceOpen(hold) => override_call(hold, "/force-open"),
+        Command::ForceClose(hold) => override_call(hold, "/force-close"),
+        Command::Observe(hold) => override_call(hold, "/observe"),
         Command::Config(settings) => configure_call(settings)?,
     })
 }
@@ -369,29 +363,26 @@ fn breaker_path(service: &ServiceName, rest: &str) -> String {
     format!("{BASE}/{}{rest}", segment(service.as_str()))
 }
 
-fn change_call(change: &ChangeArgs, rest: &str) -> Result<Call, Failure> {
-    let change_body = ChangeBody { reason: change.reason.as_deref(), until: None };
-    let body = serde_json::to_string(&change_body).map_err(Failure::failed)?;
-    Ok(Call::post(breaker_path(&change.service, rest)).json(body).if_match(change.if_match))
+fn change_call(change: &ChangeArgs, rest: &str) -> Call {
+    let input = ResetInput { reason: change.reason.clone() };
+    Call::post(breaker_path(&change.service, rest)).json(json!(input).to_string()).if_match(change.if_match)
 }
 
-fn override_call(hold: &OverrideArgs, rest: &str) -> Result<Call, Failure> {
+fn override_call(hold: &OverrideArgs, rest: &str) -> Call {
     let after = hold.lasting.map(|seconds| time_args::now().plus(std::time::Duration::from_secs(seconds)));
-    let change_body = ChangeBody { reason: Some(&hold.reason), until: hold.until.or(after) };
-    let body = serde_json::to_string(&change_body).map_err(Failure::failed)?;
-    Ok(Call::post(breaker_path(&hold.service, rest)).json(body).if_match(hold.if_match))
+    let input = ModeInput { reason: Some(hold.reason.clone()), until: hold.until.or(after) };
+    Call::post(breaker_path(&hold.service, rest)).json(json!(input).to_string()).if_match(hold.if_match)
 }
 
 fn configure_call(settings: &SettingsArgs) -> Result<Call, Failure> {
     let body = match &settings.json {
         Some(json) => json_text("--json", json)?.get().to_owned(),
         None => {
-            let named = serde_json::to_value(settings).map_err(Failure::failed)?;
-            let one = named.as_object().is_some_and(|fields| fields.keys().any(|name| name != "reason"));
-            if !one && !settings.defaults {
+            let input = BreakerConfigInput { reason: settings.reason.clone(), settings: settings.input() };
+            if input.settings == BreakerInput::default() && !settings.defaults {
                 return Err(Failure::Usage("name at least one setting, or --defaults".to_owned()));
             }
-            named.to_string()
+            json!(input).to_string()
         }
     };
     Ok(Call::put(breaker_path(&settings.service, "/config")).json(body).if_match(settings.if_match))
@@ -436,10 +427,10 @@ mod tests {
         let until = "2026-11-23T12:00:00Z";
         let call = parsed(&["force-open", "a", "--reason", "down", "--until", until, "--if-match", "4"]);
         assert_eq!(call.if_match.as_deref(), Some("4"));
-        assert_eq!(body(&call), serde_json::json!({"reason": "down", "until": "2026-11-23T12:00:00.000Z"}));
+        assert_eq!(body(&call), json!({"reason": "down", "until": "2026-11-23T12:00:00.000Z"}));
         let lasting = parsed(&["observe", "a", "--reason", "new", "--for", "2h"]);
         assert!(body(&lasting)["until"].is_string());
-        assert_eq!(body(&parsed(&["observe", "a", "--reason", "new"])), serde_json::json!({"reason": "new"}));
+        assert_eq!(body(&parsed(&["observe", "a", "--reason", "new"])), json!({"reason": "new"}));
         assert!(arguments::<Args>(&["force-open", "a"]).is_err(), "a reason must be given");
     }
 
@@ -447,7 +438,7 @@ mod tests {
     fn a_change_is_told_in_one_line_with_the_next_step() {
         let description = |line: &[&str], state: &str| {
             let args: Args = arguments(line).unwrap();
-            let breaker = serde_json::json!({"state": state, "mode_until": "2026-11-23T12:00:00.000Z"});
+            let breaker = json!({"state": state, "mode_until": "2026-11-23T12:00:00.000Z"});
             super::describe_change(&args.command, &breaker)
         };
         let cases = [
@@ -471,10 +462,10 @@ mod tests {
     /// would show as JSON.
     #[test]
     fn what_is_shown_is_plain() {
-        let counts = serde_json::json!({"calls": 9, "failures": 2, "slow": 1, "consecutive": 0});
+        let counts = json!({"calls": 9, "failures": 2, "slow": 1, "consecutive": 0});
         let times =
             ["retry_at", "opened_at", "mode_until", "last_failure_time", "last_success_time", "decide_at"];
-        let mut shown = serde_json::json!({
+        let mut shown = json!({
             "service": "a", "state": "half_open", "effective_state": "half_open", "mode": "observe", "actor": "ops",
             "reason": "x", "failure_count": 5, "trip_count": 1, "epoch": 7, "successes": 1, "live_failure_count": 2,
             "probe": {"node_id": 1, "granted_at": "t", "lease_until": "t"},
@@ -505,18 +496,9 @@ mod tests {
     fn settings_are_those_that_were_named() {
         let call =
             parsed(&["config", "a", "--failure-threshold", "3", "--window", "1m", "--failure-rate", "0.25"]);
-        assert_eq!(
-            body(&call),
-            serde_json::json!({"failure_threshold": 3, "window_s": 60, "failure_rate": 0.25})
-        );
-        assert_eq!(
-            body(&parsed(&["config", "a", "--defaults", "--reason", "x"])),
-            serde_json::json!({"reason": "x"})
-        );
-        assert_eq!(
-            body(&parsed(&["config", "a", "--json", "{\"slow_ms\": 5}"])),
-            serde_json::json!({"slow_ms": 5})
-        );
+        assert_eq!(body(&call), json!({"failure_threshold": 3, "window_s": 60, "failure_rate": 0.25}));
+        assert_eq!(body(&parsed(&["config", "a", "--defaults", "--reason", "x"])), json!({"reason": "x"}));
+        assert_eq!(body(&parsed(&["config", "a", "--json", "{\"slow_ms\": 5}"])), json!({"slow_ms": 5}));
         let nothing: Args = arguments(&["config", "a", "--reason", "x"]).unwrap();
         assert!(
             super::build_call(&nothing.command).unwrap_err().to_string().contains("at least one setting")

@@ -3,7 +3,7 @@
 use clap::{Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use hub_core::error::code;
-use message_hub_client::{Call, Client, ClusterView, Error, push_query};
+use message_hub_client::{Call, Client, ClusterView, DrainInput, Error, TransferInput, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -93,12 +93,11 @@ pub(super) enum Group {
     Messages,
 }
 
-impl Group {
-    /// Its name on the wire.
-    pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Control => "control",
-            Self::Messages => "messages",
+impl From<Group> for message_hub_client::Group {
+    fn from(group: Group) -> Self {
+        match group {
+            Group::Control => Self::Control,
+            Group::Messages => Self::Messages,
         }
     }
 }
@@ -148,10 +147,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             Ok(())
         }
         Command::TransferLeader { group, to } => {
-            let mut body = json!({ "group": group.as_str() });
-            if let (Some(to), Some(fields)) = (to, body.as_object_mut()) {
-                fields.insert("to".to_owned(), json!(to));
-            }
+            let body = json!(TransferInput { group: group.into(), to });
             let call = Call::post("/api/v1/cluster/transfer-leader").json(body.to_string()).long();
             // Without a target, a repeat could move the leadership again.
             let client = if to.is_none() { client.once() } else { client };
@@ -169,7 +165,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 /// Takes a node out of traffic, or back. Returns its id.
 async fn set_traffic(client: &Client, call: &str, node: Option<u64>, done: &str) -> Result<u64, Failure> {
     let node = resolve_node(client, node).await?;
-    let body = json!({ "node_id": node }).to_string();
+    let body = json!(DrainInput { node_id: Some(node) }).to_string();
     client.send(Call::post(format!("/api/v1/cluster/{call}")).json(body).long()).await?;
     output::note(&format!("node {node} {done}"));
     Ok(node)

@@ -4,11 +4,13 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
 use indicatif::{ProgressBar, ProgressStyle};
-use message_hub_client::{Call, Client, push_query};
+use message_hub_client::{Call, Client, JobAction, JobFilter, push_query};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::args::ClientArgs;
-use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
+use super::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest, Jobs};
 use super::messages::{self, PageArgs};
 use super::output::{self, Column};
 use super::{Exit, Failure, Output, completers, unregistered};
@@ -71,7 +73,13 @@ struct Selection {
     #[arg(long)]
     reason: Option<String>,
     #[command(flatten)]
-    choice: JobFilter,
+    choice: FilterArgs,
+    /// Only dead letters with exactly this error; `none` for those without one.
+    #[arg(long, group = "filter", value_name = "TEXT", allow_hyphen_values = true)]
+    exact_error: Option<String>,
+    /// Only dead letters for which the target gave exactly this reason; `none` for those without one.
+    #[arg(long, group = "filter", value_name = "TEXT", allow_hyphen_values = true)]
+    target_reason: Option<String>,
     /// Only those that were given up for this reason: gone, rejected, exhausted, too_old, no_target, backlog_full.
     #[arg(long, value_name = "REASON", conflicts_with = "ids")]
     dead_reason: Option<String>,
@@ -88,23 +96,22 @@ impl Selection {
         &self,
         client: &Client,
         output: Output,
-        action: &'static str,
+        action: JobAction,
         call: impl Fn(MessageId) -> Call,
     ) -> Result<(), Failure> {
         if !self.ids.is_empty() {
             return call_each(client, output, &self.ids, |id| call(id).reason(self.reason.clone())).await;
         }
-        let extra_filter = ("reason", self.dead_reason.as_deref());
-        let filter = &self.choice;
-        let options = &self.options;
-        let reason = self.reason.as_deref();
-        bulk::run(
-            client,
-            output,
-            JobKind::DeadLetters,
-            JobRequest { action, filter, extra_filter, options, reason },
-        )
-        .await
+
+        let kind = JobKind::DeadLetters;
+        let filter = JobFilter {
+            reason: self.dead_reason.clone(),
+            error: self.exact_error.clone(),
+            target_reason: self.target_reason.clone(),
+            ..self.choice.to_filter(kind)
+        };
+        let request = JobRequest { action, filter, options: &self.options, reason: self.reason.as_deref() };
+        bulk::run(client, output, kind, request).await
     }
 }
 
@@ -118,6 +125,13 @@ const LIST: &[Column] = &[
     ("ERROR", "/error_message"),
     ("TARGET'S REASON", "/target_reason"),
 ];
+
+/// What the notes of `groups` depend on.
+#[derive(Deserialize)]
+struct Groups {
+    items: Vec<IgnoredAny>,
+    complete: bool,
+}
 
 const GROUPS: &[Column] = &[
     ("COUNT", "/count"),
@@ -151,12 +165,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             }
 
             let response = client.send(Call::get(path)).await?;
-            if response.json::<Value>()?["complete"] == false {
+            let Groups { items, complete } = response.json()?;
+            if !complete {
                 output::note("only the newest 10,000 dead letters are counted");
             }
             output.page(&response.body, GROUPS)?;
 
-            if output.is_table() && response.json::<Value>()?["items"][0].is_object() {
+            if output.is_table() && !items.is_empty() {
                 output::note(
                     "to replay or discard one row, pass its values as --service, --type, --dead-reason, --exact-error and \
                      --target-reason; `none` for an empty one",
@@ -170,11 +185,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Replay(selection) => {
             let replay = |id| Call::post(format!("/api/v1/dead-letters/{id}/replay"));
-            selection.run(&client, output, "replay", replay).await
+            selection.run(&client, output, JobAction::Replay, replay).await
         }
         Command::Discard(selection) => {
             let discard = |id| Call::delete(format!("/api/v1/dead-letters/{id}"));
-            selection.run(&client, output, "discard", discard).await
+            selection.run(&client, output, JobAction::Discard, discard).await
         }
         Command::Jobs(jobs) => jobs.run(&client, output, JobKind::DeadLetters).await,
     }

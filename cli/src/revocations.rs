@@ -1,7 +1,7 @@
 //! `revocations`: revokes tokens, and lists and lifts revocations.
 
 use clap::Subcommand;
-use message_hub_client::{Call, push_query};
+use message_hub_client::{Call, RevocationInput, push_query};
 use serde_json::json;
 
 use super::args::ClientArgs;
@@ -63,13 +63,9 @@ struct TokenSelection {
 }
 
 impl TokenSelection {
-    /// The field of the API, and its value.
-    fn field(self) -> Result<(&'static str, String), Failure> {
-        match (self.subject, self.file) {
-            (Some(subject), _) => Ok(("subject", subject)),
-            (_, Some(file)) => Ok(("token_id", read_token_id(&file)?)),
-            _ => Ok(("token_id", self.token_id.unwrap_or_default())),
-        }
+    fn input(self) -> Result<RevocationInput, Failure> {
+        let in_file = self.file.as_deref().map(read_token_id).transpose()?;
+        Ok(RevocationInput { token_id: in_file.or(self.token_id), subject: self.subject })
     }
 }
 
@@ -90,8 +86,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
     match args.command {
         Command::Add(RevocationArgs { tokens, reason }) => {
-            let (field, value) = tokens.field()?;
-            let call = Call::post(path).json(json!({ field: value }).to_string()).reason(reason);
+            let input = tokens.input()?;
+            let call = Call::post(path).json(json!(input).to_string()).reason(reason);
             output.item(&client.send(call).await?.body, FIELDS)
         }
         Command::List(page) => {
@@ -99,7 +95,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output.page(&client.send(Call::get(path)).await?.body, COLUMNS)
         }
         Command::Lift(RevocationArgs { tokens, reason }) => {
-            let (field, value) = tokens.field()?;
+            let RevocationInput { token_id, subject } = tokens.input()?;
+            let field = if subject.is_some() { "subject" } else { "token_id" };
+            let value = subject.or(token_id).unwrap_or_default();
             push_query(&mut path, field, &value);
             client.send(Call::delete(path).reason(reason)).await?;
             output::note(&format!("lifted the revocation of {value}"));

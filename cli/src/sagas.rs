@@ -6,10 +6,11 @@ use hub_core::error::code;
 use hub_core::id::{SagaId, ServiceName, StepName};
 use hub_core::saga::StuckReason;
 use hub_devtools::pluralize;
-use message_hub_client::{Answer, Call, Client, Error, push_query};
+use message_hub_client::{Answer, Call, Client, Error, SagaResolution, SagaResolveInput, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::arg_parsers::one_of;
 use super::args::ClientArgs;
 use super::messages::{PageArgs, erase_one, with_wait};
 use super::output::Column;
@@ -149,8 +150,8 @@ enum Command {
         #[command(flatten)]
         saga: SagaArg,
         /// done: the stuck action or compensation has happened. failed: the pivot has not, so the saga compensates.
-        #[arg(long, value_parser = ["done", "failed"])]
-        outcome: String,
+        #[arg(long, value_parser = one_of::<SagaResolution>(SagaResolution::WORDS))]
+        outcome: SagaResolution,
         /// What you have done or found.
         #[arg(long, value_name = "TEXT")]
         note: String,
@@ -218,7 +219,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             return erase_one(&client, output, &format!("{BASE}/{}", saga.id), reason).await;
         }
         Command::Resolve { saga, outcome, note, step } => Call::post(format!("{BASE}/{}/resolve", saga.id))
-            .json(json!({ "outcome": outcome, "note": note, "step": step }).to_string()),
+            .json(json!(SagaResolveInput { outcome, note, step }).to_string()),
     };
     show(output, &client.send(call).await?)
 }

@@ -4,8 +4,8 @@ use clap::Subcommand;
 use hub_core::id::{BranchId, ServiceName};
 use hub_core::transaction::TransactionId;
 use message_hub_client::{
-    Answer, Call, Client, Error, NewParticipant, NewTransaction, Problem, TRANSACTIONS as BASE, push_query,
-    segment,
+    Answer, Call, Client, Error, NewParticipant, NewTransaction, Problem, ResolveInput, TRANSACTIONS as BASE,
+    push_query, segment,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -333,7 +333,7 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::Rollback { id } => Call::post(format!("{BASE}/{id}/rollback")),
         Command::Resolve { id, branch, note } => {
             let path = format!("{BASE}/{id}/participants/{}/resolve", segment(branch.as_str()));
-            Call::post(path).json(serde_json::json!({ "note": note }).to_string())
+            Call::post(path).json(serde_json::json!(ResolveInput { note: note.clone() }).to_string())
         }
         Command::Pause => Call::post(format!("{BASE}/pause")),
         Command::Resume => Call::post(format!("{BASE}/resume")),

@@ -1,20 +1,17 @@
-//! What generators of clients need and the handlers' types do not say: the values that a text can have, that bodies take no
-//! unknown fields, and that free objects take any.
+//! What generators of clients need and the handlers' types do not say: that bodies take no unknown fields, that free objects
+//! take any, and which enums are closed.
 //!
 //! In requests the values are closed. In responses any other text is allowed, too, because later versions may add values.
 
 use std::collections::BTreeSet;
 
 use hub_core::message::IdempotencyKey;
-use serde_json::Value;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{
-    AdditionalProperties, AnyOf, AnyOfBuilder, KnownFormat, Object, RefBuilder, Schema, SchemaFormat,
+    AdditionalProperties, AllOf, AnyOf, AnyOfBuilder, KnownFormat, Object, RefBuilder, Schema, SchemaFormat,
     SchemaType, Type,
 };
 use utoipa::openapi::{Components, Ref, RefOr, Required, Response};
-
-use super::enums;
 
 /// Where schemas are.
 const SCHEMAS: &str = "#/components/schemas/";
@@ -25,54 +22,55 @@ const MAX_NAME_LEN: usize = 100;
 
 /// Completes all schemas.
 pub(super) fn complete(components: &mut Components) {
+    let is_set = |schema: &RefOr<Schema>| matches!(schema, RefOr::T(Schema::Object(object)) if object.enum_values.is_some());
+    let sets = components.schemas.iter().filter(|(_, schema)| is_set(schema)).map(|(name, _)| name.clone());
+    let sets: BTreeSet<String> = sets.collect();
+
     for (name, schema) in &mut components.schemas {
         let is_request = name.ends_with("Input");
         let RefOr::T(schema) = schema else { continue };
+
+        match schema {
+            Schema::AllOf(parts) if is_request => *schema = Schema::Object(merge(parts)),
+            Schema::OneOf(choice) if !is_request => {
+                // The items exclude each other anyway, and in this form generators for Go need no library.
+                let mut any = AnyOf::default();
+                (any.items, any.description) = (std::mem::take(&mut choice.items), choice.description.take());
+                *schema = Schema::AnyOf(any);
+            }
+            _ => {}
+        }
+
         for object in objects(schema) {
             if is_request {
                 object.additional_properties = Some(Box::new(AdditionalProperties::FreeForm(false)));
             }
-            for (property, schema) in &mut object.properties {
-                allow_additional_properties(schema);
-                let set = enums::ALL.iter().find(|set| set.is_used(name, property));
-                if let (Some(set), RefOr::T(Schema::Object(text))) = (set, &*schema) {
-                    let description = text.description.clone();
-                    let example = text.example.clone();
-                    let nullable = matches!(text.schema_type, SchemaType::Array(_));
-                    *schema = EnumProperty { set: set.name.to_owned(), description, example, nullable }
-                        .schema(is_request);
+            for property in object.properties.values_mut() {
+                allow_additional_properties(property);
+                if let Some(choice) = EnumProperty::read(property).filter(|choice| sets.contains(&choice.set))
+                {
+                    *property = choice.schema(is_request);
                 }
             }
         }
     }
-    for set in enums::ALL {
-        let mut schema = Object::with_type(Type::String);
-        schema.description = Some(set.description.to_owned());
-        schema.enum_values = Some(set.values.iter().map(|value| (*value).into()).collect());
-        components.schemas.insert(set.name.to_owned(), schema.into());
-    }
-    open(components);
 }
 
-/// Lets answers have values that later versions add to the types of the interface.
-fn open(components: &mut Components) {
-    let is_set = |schema: &RefOr<Schema>| matches!(schema, RefOr::T(Schema::Object(object)) if object.enum_values.is_some());
-    let sets = components.schemas.iter().filter(|(_, schema)| is_set(schema)).map(|(name, _)| name.clone());
-    let sets: BTreeSet<String> = sets.collect();
-    for (_, schema) in components.schemas.iter_mut().filter(|(name, _)| !name.ends_with("Input")) {
-        let RefOr::T(schema) = schema else { continue };
-        if let Schema::OneOf(choice) = schema {
-            // The items exclude each other anyway, and in this form generators for Go need no library.
-            let mut any = AnyOf::default();
-            (any.items, any.description) = (std::mem::take(&mut choice.items), choice.description.take());
-            *schema = Schema::AnyOf(any);
-        }
-        for property in objects(schema).flat_map(|object| object.properties.values_mut()) {
-            if let Some(choice) = EnumProperty::read(property).filter(|choice| sets.contains(&choice.set)) {
-                *property = choice.schema(false);
-            }
-        }
+/// Makes one object of a struct with a flattened, inline field. As parts, each would refuse the fields of the other.
+fn merge(parts: &AllOf) -> Object {
+    let mut whole = Object::new();
+    (whole.description, whole.example) = (parts.description.clone(), parts.example.clone());
+
+    for part in &parts.items {
+        let part = match part {
+            RefOr::T(Schema::Object(object)) => object.clone(),
+            RefOr::T(Schema::AllOf(inner)) => merge(inner),
+            _ => panic!("a flattened field of a request needs `schema(inline)`"),
+        };
+        whole.properties.extend(part.properties);
+        whole.required.extend(part.required);
     }
+    whole
 }
 
 /// The objects that a schema consists of.
@@ -91,7 +89,6 @@ fn objects(schema: &mut Schema) -> Box<dyn Iterator<Item = &mut Object> + '_> {
 struct EnumProperty {
     set: String,
     description: Option<String>,
-    example: Option<Value>,
     nullable: bool,
 }
 
@@ -106,7 +103,7 @@ impl EnumProperty {
         let RefOr::Ref(named) = item else { return None };
         let set = named.ref_location.strip_prefix(SCHEMAS)?.to_owned();
         let description = Some(named.description.clone()).filter(|description| !description.is_empty());
-        Some(Self { set, description, example: None, nullable })
+        Some(Self { set, description, nullable })
     }
 
     /// Its schema. Unless it is closed, any other text is allowed, too.
@@ -115,10 +112,7 @@ impl EnumProperty {
             let named = RefBuilder::new().ref_location_from_schema_name(self.set);
             return named.description(self.description).into();
         }
-        let mut any = AnyOfBuilder::new()
-            .description(self.description)
-            .examples(self.example)
-            .item(Ref::from_schema_name(self.set));
+        let mut any = AnyOfBuilder::new().description(self.description).item(Ref::from_schema_name(self.set));
         if !closed {
             any = any.item(Object::with_type(Type::String));
         }
@@ -131,12 +125,8 @@ impl EnumProperty {
 
 /// Completes the parameters and the body of an operation.
 pub(super) fn complete_operation(operation: &mut Operation) {
-    let id = operation.operation_id.clone().unwrap_or_default();
     for parameter in operation.parameters.iter_mut().flatten() {
         let RefOr::T(parameter) = parameter else { continue };
-        if let Some(words) = enums::of_parameter(&id, &parameter.name) {
-            parameter.schema = Some(Ref::from_schema_name(words).into());
-        }
         let Some(RefOr::T(Schema::Object(schema))) = &mut parameter.schema else { continue };
         if let SchemaType::Array(kinds) = &schema.schema_type {
             // A header is there or not, but never null.

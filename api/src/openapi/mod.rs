@@ -1,7 +1,6 @@
 //! Generates the OpenAPI document from the handlers, and checks that `openapi.json`, which nodes serve, equals it.
 
 mod constraints;
-mod enums;
 mod problems;
 mod webhooks;
 
@@ -12,7 +11,7 @@ use utoipa::OpenApi;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
 use crate::router::VERSION_PLACEHOLDER;
-use crate::{health, problem, v1, webhook};
+use crate::{enums, health, problem, v1, webhook};
 
 /// Set this variable to write the file anew after you have changed a call.
 const UPDATE: &str = "UPDATE_OPENAPI";
@@ -33,6 +32,12 @@ const UPDATE: &str = "UPDATE_OPENAPI";
         webhook::DeliveredMessage,
         webhook::ParticipantCall,
         webhook::ParticipantAnswer,
+        // No body refers to these.
+        enums::Consistency,
+        enums::OpenSagaStatus,
+        enums::SagaStatusFilter,
+        enums::TransactionMode,
+        enums::TransactionStatusFilter,
     )),
     tags(
         (name = "messages", description = "Send messages and track their delivery."),

@@ -46,7 +46,7 @@ pub struct DeadLetterView {
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
     /// Its state now: `pending` or `discarded`.
-    #[schema(value_type = String, example = "pending")]
+    #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
 }
 
@@ -64,7 +64,7 @@ pub struct DeadLetterView {
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
-        ("reason" = Option<String>, Query, description = "Given up for this reason.", example = "exhausted"),
+        ("reason" = Option<crate::enums::DeadReason>, Query, description = "Given up for this reason.", example = "exhausted"),
         ("error" = Option<String>, Query, description = "With exactly this `error_message`; `none`: without one."),
         ("target_reason" = Option<String>, Query, description = "With exactly this `target_reason`; `none`: without one."),
         ("created_after" = Option<String>, Query, description = "Accepted at or after.", format = DateTime),

@@ -52,7 +52,7 @@ struct SkippedMessageView {
     #[schema(value_type = String, format = "uuid")]
     id: MessageId,
     /// Its current state.
-    #[schema(value_type = String, example = "pending")]
+    #[schema(value_type = crate::enums::MessageStatus)]
     status: Status,
 }
 

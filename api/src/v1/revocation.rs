@@ -12,7 +12,8 @@ use hub_core::access::{Revocation, RevocationKey, Scope};
 use hub_core::control::{AccessCommand, Command, Formats, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::time::Timestamp;
-use serde::{Deserialize, Serialize};
+use hub_types::access::RevocationInput;
+use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -31,27 +32,12 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(list, revoke, lift))
 }
 
-/// What to revoke: exactly one of the two.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(example = json!({"subject": "leaked-service"}))]
-struct RevocationInput {
-    /// The `jti` of one token.
-    #[schema(min_length = 1, max_length = 255)]
-    token_id: Option<String>,
-    /// All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`.
-    #[schema(min_length = 1, max_length = 255)]
-    subject: Option<String>,
-}
-
-impl RevocationInput {
-    fn key(&self) -> Result<RevocationKey, FieldError> {
-        match (&self.token_id, &self.subject) {
-            (Some(id), None) => Ok(RevocationKey::Token { id: claim_value("/token_id", id)? }),
-            (None, Some(name)) => Ok(RevocationKey::Subject { name: claim_value("/subject", name)? }),
-            (None, None) => Err(FieldError::invalid("/token_id", "is required, unless there is a `subject`")),
-            (Some(_), Some(_)) => Err(FieldError::invalid("/subject", "cannot be combined with `token_id`")),
-        }
+fn revocation_key(input: &RevocationInput) -> Result<RevocationKey, FieldError> {
+    match (&input.token_id, &input.subject) {
+        (Some(id), None) => Ok(RevocationKey::Token { id: claim_value("/token_id", id)? }),
+        (None, Some(name)) => Ok(RevocationKey::Subject { name: claim_value("/subject", name)? }),
+        (None, None) => Err(FieldError::invalid("/token_id", "is required, unless there is a `subject`")),
+        (Some(_), Some(_)) => Err(FieldError::invalid("/subject", "cannot be combined with `token_id`")),
     }
 }
 
@@ -146,7 +132,7 @@ async fn revoke(
 
     let body = read_priority_body(&hub, &change.headers, body).await?;
     let input: RevocationInput = json::deserialize(&body.bytes)?;
-    let key = input.key().map_err(|error| Problem::fields(vec![error]))?;
+    let key = revocation_key(&input).map_err(|error| Problem::fields(vec![error]))?;
     hub.require_formats_for_call(Formats::V0_4).await?;
 
     let issued_until = hub.clock.wall().as_millis().div_euclid(1_000);
@@ -216,7 +202,7 @@ async fn lift(
     change.caller.require(Scope::ClusterAdmin)?;
     let input = RevocationInput { token_id: params.text("token_id"), subject: params.text("subject") };
     change.require_path_only(&hub, params, body).await?;
-    let key = input.key().map_err(|FieldError { pointer, detail, .. }| {
+    let key = revocation_key(&input).map_err(|FieldError { pointer, detail, .. }| {
         Problem::new(
             code::BAD_REQUEST,
             format!("in the query: `{}` {detail}", pointer.trim_start_matches('/')),

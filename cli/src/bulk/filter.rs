@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use serde_json::{Map, Value, json};
+use message_hub_client::{JobAction, JobFilter, JobInput};
 
 use super::JobKind;
 use crate::{completers, time_args};
@@ -14,7 +14,7 @@ use crate::{completers, time_args};
 #[derive(Debug, Default, clap::Args)]
 #[group(id = "filter", multiple = true, conflicts_with = "ids")]
 #[command(next_help_heading = "Instead of ids: all that match")]
-pub(crate) struct JobFilter {
+pub(crate) struct FilterArgs {
     /// Only those for this service.
     #[arg(long, visible_alias = "target", value_name = "SERVICE", add = ArgValueCompleter::new(completers::services))]
     pub(crate) service: Option<ServiceName>,
@@ -27,12 +27,6 @@ pub(crate) struct JobFilter {
     /// Only those whose last error, its class, or the target's reason for a dead letter contains this text, such as timeout.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
-    /// Only dead letters with exactly this error; `none` for those without one.
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
-    exact_error: Option<String>,
-    /// Only dead letters for which the target gave exactly this reason; `none` for those without one.
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
-    target_reason: Option<String>,
     /// Only those whose target last answered with this HTTP status.
     #[arg(long, value_name = "STATUS")]
     http_status: Option<u16>,
@@ -62,26 +56,24 @@ pub(crate) struct JobOptions {
     pub(super) dry_run: bool,
 }
 
-impl JobFilter {
-    /// The filter as the API takes it, with `more` that only some jobs know.
-    fn to_json(&self, kind: JobKind, more: (&str, Option<&str>)) -> Value {
+impl FilterArgs {
+    /// The filter as the API takes it.
+    pub(crate) fn to_filter(&self, kind: JobKind) -> JobFilter {
+        let filter = JobFilter {
+            service: self.service.clone(),
+            sender: self.sender.clone(),
+            message_type: self.message_type.clone(),
+            error_contains: self.error.clone(),
+            http_status: self.http_status,
+            ..JobFilter::default()
+        };
+
         let since = self.since.map(|seconds| time_args::now().minus(Duration::from_secs(seconds)));
-        let time = |time: Option<Timestamp>| time.map(|time| json!(time.to_string()));
-        let [after, before] = kind.time_filters();
-        let fields = [
-            ("service", self.service.as_ref().map(|name| json!(name.as_str()))),
-            ("sender", self.sender.as_ref().map(|name| json!(name.as_str()))),
-            ("message_type", self.message_type.as_ref().map(|text| json!(text))),
-            ("error_contains", self.error.as_ref().map(|text| json!(text))),
-            ("error", self.exact_error.as_ref().map(|text| json!(text))),
-            ("target_reason", self.target_reason.as_ref().map(|text| json!(text))),
-            ("http_status", self.http_status.map(|status| json!(status))),
-            (after, time(since.or(self.after))),
-            (before, time(self.before)),
-            (more.0, more.1.map(|text| json!(text))),
-        ];
-        let given = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-        Value::Object(given.collect::<Map<_, _>>())
+        let (after, before) = (since.or(self.after), self.before);
+        match kind {
+            JobKind::DeadLetters => JobFilter { died_after: after, died_before: before, ..filter },
+            JobKind::Messages => JobFilter { created_after: after, created_before: before, ..filter },
+        }
     }
 }
 
@@ -89,11 +81,9 @@ impl JobFilter {
 #[derive(Debug)]
 pub(crate) struct JobRequest<'a> {
     /// What to do.
-    pub(crate) action: &'static str,
+    pub(crate) action: JobAction,
     /// Which messages.
-    pub(crate) filter: &'a JobFilter,
-    /// A condition that only some jobs know.
-    pub(crate) extra_filter: (&'static str, Option<&'a str>),
+    pub(crate) filter: JobFilter,
     /// How it runs.
     pub(crate) options: &'a JobOptions,
     /// Why, for the record.
@@ -101,20 +91,15 @@ pub(crate) struct JobRequest<'a> {
 }
 
 impl JobRequest<'_> {
-    /// The body of the request.
-    pub(super) fn body(&self, kind: JobKind, dry_run: bool) -> Value {
-        let mut body = json!({
-            "action": self.action,
-            "filter": self.filter.to_json(kind, self.extra_filter),
-            "dry_run": dry_run,
-        });
-        if let Some(rate) = self.options.rate {
-            body["rate_per_second"] = rate.into();
+    /// The body of its dry run.
+    pub(super) fn dry_run(&self) -> JobInput {
+        JobInput {
+            action: self.action,
+            filter: self.filter.clone(),
+            rate_per_second: self.options.rate,
+            reason: self.reason.map(String::from),
+            dry_run: Some(true),
         }
-        if let Some(reason) = self.reason {
-            body["reason"] = reason.into();
-        }
-        body
     }
 
     /// Most messages a second.
@@ -125,37 +110,34 @@ impl JobRequest<'_> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn only_what_was_given_is_sent() {
-        let choice = JobFilter {
+        let choice = FilterArgs {
             service: Some("orders".parse().unwrap()),
             error: Some("timeout".into()),
-            ..JobFilter::default()
+            ..FilterArgs::default()
         };
         let options = JobOptions { rate: Some(50), ..JobOptions::default() };
-        let request = JobRequest {
-            action: "replay",
-            filter: &choice,
-            extra_filter: ("reason", None),
-            options: &options,
-            reason: None,
-        };
+        let filter = choice.to_filter(JobKind::DeadLetters);
+        let request = JobRequest { action: JobAction::Replay, filter, options: &options, reason: None };
         let expected = json!({
             "action": "replay",
             "filter": {"service": "orders", "error_contains": "timeout"},
             "dry_run": true,
             "rate_per_second": 50,
         });
-        assert_eq!(request.body(JobKind::DeadLetters, true), expected);
+        assert_eq!(json!(request.dry_run()), expected);
     }
 
     #[test]
     fn times_are_called_as_the_jobs_call_them() {
-        let choice = JobFilter { before: Some(Timestamp::EPOCH), ..JobFilter::default() };
+        let choice = FilterArgs { before: Some(Timestamp::EPOCH), ..FilterArgs::default() };
         for (kind, name) in [(JobKind::DeadLetters, "died_before"), (JobKind::Messages, "created_before")] {
-            assert!(choice.to_json(kind, ("status", None))[name].is_string(), "{name}");
+            assert!(json!(choice.to_filter(kind))[name].is_string(), "{name}");
         }
     }
 }

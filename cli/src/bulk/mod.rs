@@ -4,15 +4,16 @@ mod filter;
 mod follow;
 mod jobs;
 
-pub(crate) use filter::{JobFilter, JobOptions, JobRequest};
+pub(crate) use filter::{FilterArgs, JobOptions, JobRequest};
 pub(crate) use follow::progress_bar;
 pub(crate) use jobs::Jobs;
 
 use std::io::IsTerminal as _;
 
 use hub_core::delivery::DeadReason;
-use message_hub_client::{Call, Client, MessageView};
+use message_hub_client::{Call, Client, JobAction, JobInput, MessageView, Timestamp};
 use serde::Deserialize;
+use serde_json::json;
 
 use crate::output::{self, Column, one_line};
 use crate::{Exit, Failure, Output, unregistered};
@@ -35,19 +36,16 @@ impl JobKind {
         }
     }
 
+    /// The call that begins or previews a job.
+    fn call(self, input: &JobInput) -> Call {
+        Call::post(self.path()).json(json!(input).to_string())
+    }
+
     /// The command that shows its jobs.
     const fn command(self) -> &'static str {
         match self {
             Self::DeadLetters => "message-hub dead-letters jobs",
             Self::Messages => "message-hub messages jobs",
-        }
-    }
-
-    /// The filters by time: at or after, and before.
-    const fn time_filters(self) -> [&'static str; 2] {
-        match self {
-            Self::DeadLetters => ["died_after", "died_before"],
-            Self::Messages => ["created_after", "created_before"],
         }
     }
 
@@ -71,7 +69,7 @@ struct Preview {
     // Nodes of version 0.2 send neither.
     #[serde(default)]
     excluded: Vec<Exclusion>,
-    cutoff: Option<String>,
+    cutoff: Option<Timestamp>,
     history_since: Option<String>,
     #[serde(default)]
     sagas: u64,
@@ -129,8 +127,8 @@ pub(crate) async fn run(
     kind: JobKind,
     request: JobRequest<'_>,
 ) -> Result<(), Failure> {
-    let mut body = request.body(kind, true);
-    let response = client.send(Call::post(kind.path()).json(body.to_string())).await?;
+    let mut input = request.dry_run();
+    let response = client.send(kind.call(&input)).await?;
     let preview: Preview = response.json()?;
     for exclusion in &preview.excluded {
         output::note(&format!("left out: {}, {}", kind.count(exclusion.count, false), exclusion.explanation));
@@ -169,23 +167,29 @@ pub(crate) async fn run(
         return Err(output::report_declined());
     }
     // The job covers the same period as the preview, however long the question took.
-    body["dry_run"] = false.into();
-    if let Some(cutoff) = preview.cutoff {
-        let [_, before] = kind.time_filters();
-        body["filter"][before] = cutoff.into();
-    }
-    let job = client.send(Call::post(kind.path()).json(body.to_string())).await?;
+    input.dry_run = Some(false);
+    let before = match kind {
+        JobKind::DeadLetters => &mut input.filter.died_before,
+        JobKind::Messages => &mut input.filter.created_before,
+    };
+    *before = preview.cutoff.or(*before);
+
+    let job = client.send(kind.call(&input)).await?;
     follow::follow(client, output, kind, job).await
 }
 
 /// Says how many of the dead letters to replay were refused by their target, which would refuse the same content again.
 async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'_>) {
     let rejected = DeadReason::Rejected.as_str();
-    if request.action != "replay" || request.extra_filter.1.is_some_and(|reason| reason != rejected) {
+    let mut input = request.dry_run();
+    if input.action != JobAction::Replay
+        || input.filter.reason.as_ref().is_some_and(|reason| reason != rejected)
+    {
         return;
     }
-    let refused = JobRequest { extra_filter: ("reason", Some(rejected)), ..*request };
-    let call = Call::post(kind.path()).json(refused.body(kind, true).to_string());
+
+    input.filter.reason = Some(rejected.to_owned());
+    let call = kind.call(&input);
     let Ok(preview) = client.send(call).await.and_then(|response| response.json::<Preview>()) else { return };
     if let Some(MessageView { id, .. }) = preview.newest.first() {
         output::note(&format!(
@@ -200,7 +204,7 @@ async fn warn_if_rejected(client: &Client, kind: JobKind, request: &JobRequest<'
 fn confirm(kind: JobKind, request: &JobRequest<'_>, preview: &Preview) -> Result<bool, Failure> {
     let what = preview.count(kind);
     let rate = request.rate();
-    output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action));
+    output::note(&format!("{} {what}, at most {rate} a second. The newest:", request.action.as_str()));
     for MessageView { id, target_service, message_type, error_message, target_reason, .. } in &preview.newest
     {
         let error = target_reason.as_deref().or(error_message.as_deref()).unwrap_or_default();

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
 use hub_types::consumer::AttemptAck;
-use message_hub_client::{AckInput, Call, Client, ExtendInput, NackInput, ReceiveInput};
+use message_hub_client::{Call, Client, ExtendInput, NackInput, ReceiveInput};
 use serde::Serialize;
 
 use crate::arg_parsers::json_text;
@@ -94,12 +94,8 @@ pub(super) async fn run(client: &Client, output: Output, command: Command) -> Re
         }
         Command::Ack { id, attempt, reply } => {
             let reply = reply.map(|text| json_text("--reply", &text)).transpose()?;
-            client
-                .send(post(
-                    &format!("messages/{id}/ack"),
-                    &AttemptAck { attempt, input: &AckInput { reply } },
-                )?)
-                .await?
+            let input = AttemptAck { attempt, reply: reply.as_deref(), reply_dropped: false };
+            client.send(post(&format!("messages/{id}/ack"), &input)?).await?
         }
         Command::Nack { lease: LeaseArgs { id, attempt }, delay, reject, reason } => {
             let input = NackInput { attempt, delay_seconds: delay, reject, reason };

@@ -2,10 +2,10 @@
 
 use hub_core::id::MessageId;
 use hub_core::message::Status;
-use message_hub_client::{Call, Client};
+use message_hub_client::{Call, Client, JobAction, JobFilter};
 use serde::Deserialize;
 
-use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
+use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest};
 use crate::{Exit, Failure, Output, output};
 
 /// Erase the content of a message that has ended, or of all that match. This cannot be undone.
@@ -26,7 +26,7 @@ pub(super) struct Erase {
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     #[command(flatten)]
-    choice: JobFilter,
+    choice: FilterArgs,
     /// Only those with this `metadata.correlation_id`.
     #[arg(long, group = "filter", value_name = "ID")]
     correlation_id: Option<String>,
@@ -54,9 +54,11 @@ impl Erase {
         }
 
         let request = JobRequest {
-            action: "erase",
-            filter: &self.choice,
-            extra_filter: ("correlation_id", self.correlation_id.as_deref()),
+            action: JobAction::Erase,
+            filter: JobFilter {
+                correlation_id: self.correlation_id,
+                ..self.choice.to_filter(JobKind::Messages)
+            },
             options: &self.options,
             reason: self.reason.as_deref(),
         };

@@ -6,10 +6,10 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::time::Timestamp;
-use message_hub_client::{AcceptedView, Answer, Call, Client, MessageView, push_query};
+use message_hub_client::{AcceptedView, Answer, Call, Client, JobAction, JobFilter, MessageView, push_query};
 
 use super::args::ClientArgs;
-use super::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest, Jobs};
+use super::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest, Jobs};
 use super::output::Column;
 use super::{Failure, Output, completers, note, pages, time_args, unregistered};
 
@@ -83,7 +83,7 @@ struct Cancel {
     #[arg(id = "ids", value_name = "ID", required_unless_present = "filter")]
     id: Option<MessageId>,
     #[command(flatten)]
-    choice: JobFilter,
+    choice: FilterArgs,
     /// Only those of this status: pending, retrying [default: both].
     #[arg(long, requires = "filter")]
     status: Option<String>,
@@ -101,11 +101,10 @@ impl Cancel {
             let columns = [("id", "/id"), ("status", "/status"), ("may have arrived", "/may_have_arrived")];
             return output.item(&response.body, &columns);
         }
-        let extra_filter = ("status", self.status.as_deref());
-        let filter = &self.choice;
+        let filter = JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
         let options = &self.options;
         let reason = self.reason.as_deref();
-        let request = JobRequest { action: "cancel", filter, extra_filter, options, reason };
+        let request = JobRequest { action: JobAction::Cancel, filter, options, reason };
         bulk::run(client, output, JobKind::Messages, request).await
     }
 }

@@ -1,10 +1,12 @@
 //! `messages resend`: sends messages that have ended again, as new ones.
 
 use hub_core::id::{MessageId, ServiceName};
-use message_hub_client::{Call, Client, Error, MessageStatus, MessageView, ResendError, ResendKind};
+use message_hub_client::{
+    Call, Client, Error, JobAction, JobFilter, MessageStatus, MessageView, ResendError, ResendKind,
+};
 
 use super::show_accepted;
-use crate::bulk::{self, JobFilter, JobKind, JobOptions, JobRequest};
+use crate::bulk::{self, FilterArgs, JobKind, JobOptions, JobRequest};
 use crate::{Exit, Failure, Output, output, unregistered};
 
 /// Send a message that has ended again, or all that match, as new ones with the same content.
@@ -24,7 +26,7 @@ pub(super) struct Resend {
     #[arg(long, value_name = "KEY", conflicts_with = "filter")]
     idempotency_key: Option<String>,
     #[command(flatten)]
-    choice: JobFilter,
+    choice: FilterArgs,
     /// Only those of this status: delivered, cancelled, expired, discarded [default: delivered].
     #[arg(long, requires = "filter")]
     status: Option<String>,
@@ -42,11 +44,11 @@ impl Resend {
                 note_if_topic(client, name).await;
             }
 
-            let extra_filter = ("status", self.status.as_deref());
-            let filter = &self.choice;
+            let filter =
+                JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
             let options = &self.options;
             let reason = self.reason.as_deref();
-            let request = JobRequest { action: "resend", filter, extra_filter, options, reason };
+            let request = JobRequest { action: JobAction::Resend, filter, options, reason };
             return bulk::run(client, output, JobKind::Messages, request).await;
         };
         let message: MessageView<'_> =

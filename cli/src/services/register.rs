@@ -1,18 +1,19 @@
 //! `services register`: makes the registration from the arguments, and says what to do after it.
 
-use std::collections::BTreeMap;
-
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::registry::TargetUrl;
-use message_hub_client::{Answer, Call, Client, Error};
-use serde::Serialize;
+use message_hub_client::{
+    Answer, Call, Client, DeliveryInput, DeliveryMode, Error, HealthCheckInput, HealthCheckKind,
+    InstanceInput, KeyOrdering, RegistrationInput,
+};
 use serde_json::Value;
+use url::Url;
 
 use super::existing::ExistingService;
 use super::health::mark_unchecked;
 use super::{BASE, INSTANCES};
-use crate::arg_parsers::{self, Addresses, json_text};
+use crate::arg_parsers::{self, Addresses, json_text, one_of, saturate};
 use crate::{Failure, Output, output, time_args};
 
 /// Register a service, or change it.
@@ -29,11 +30,11 @@ pub(super) struct Register {
     #[arg(value_name = "ADDRESS", required_unless_present_any = ["file", "mode", "ordering"], required_if_eq("mode", "push"), value_parser = Addresses::parse)]
     addresses: Vec<Addresses>,
     /// Whether the hub calls its instances, or its consumers receive messages [default: as it is, or push].
-    #[arg(long, value_parser = ["push", "pull"], conflicts_with = "file")]
-    mode: Option<String>,
+    #[arg(long, value_parser = one_of::<DeliveryMode>(DeliveryMode::WORDS), conflicts_with = "file")]
+    mode: Option<DeliveryMode>,
     /// Whether an ordering key goes on past a dead letter, or waits for it [default: as it is, or skip_dead_letters].
-    #[arg(long, value_parser = ["skip_dead_letters", "strict"], conflicts_with = "file")]
-    ordering: Option<String>,
+    #[arg(long, value_parser = one_of::<KeyOrdering>(KeyOrdering::WORDS), conflicts_with = "file")]
+    ordering: Option<KeyOrdering>,
     /// The whole registration as JSON; - reads standard input.
     #[arg(long, value_name = "FILE|-", conflicts_with_all = ["name", "addresses", "path", "attempt_timeout", "types", "tags",
         "health_check", "health_interval", "max_concurrency", "rate"])]
@@ -71,45 +72,6 @@ pub(super) struct Register {
     /// Only if this is still its revision.
     #[arg(long, value_name = "REVISION")]
     if_match: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Body<'a> {
-    name: Option<&'a ServiceName>,
-    instances: Vec<BTreeMap<&'static str, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    delivery: Option<Delivery<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health_check: Option<HealthCheck<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    message_types: Vec<&'a str>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    tags: Vec<&'a str>,
-}
-
-#[derive(Serialize)]
-struct Delivery<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mode: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ordering: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timeout_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_concurrency: Option<u16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rate_per_second: Option<u32>,
-}
-
-#[derive(Serialize)]
-struct HealthCheck<'a> {
-    kind: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    interval_s: Option<u64>,
 }
 
 /// How often to begin again if somebody else changes the service at the same time. Its health changes count, too.
@@ -191,40 +153,48 @@ impl Register {
             let source = if file == "-" { file.clone() } else { format!("@{file}") };
             return Ok(json_text("--file", &source)?.get().to_owned());
         }
-        let instances = Addresses::all(&self.addresses);
-        let body = Body {
-            name: self.name.as_ref(),
-            instances: instances.iter().map(|url| BTreeMap::from([("url", url.to_string())])).collect(),
+
+        let instance = |url: &Url| InstanceInput { url: url.to_string(), ..InstanceInput::default() };
+        let list = |given: &[String]| arg_parsers::split_list(given).into_iter().map(String::from).collect();
+        let input = RegistrationInput {
+            name: self.name.as_ref().map(ToString::to_string).unwrap_or_default(),
+            instances: Addresses::all(&self.addresses).iter().map(instance).collect(),
             delivery: self.delivery(),
             health_check: self.health_check(),
-            message_types: arg_parsers::split_list(&self.types),
-            tags: arg_parsers::split_list(&self.tags),
+            message_types: list(&self.types),
+            tags: list(&self.tags),
+            ..RegistrationInput::default()
         };
-        serde_json::to_string(&body).map_err(Failure::failed)
+        serde_json::to_string(&input).map_err(Failure::failed)
     }
 
-    fn delivery(&self) -> Option<Delivery<'_>> {
-        let wanted = self.mode.is_some()
-            || self.ordering.is_some()
-            || self.path.is_some()
-            || self.attempt_timeout.is_some()
-            || self.max_concurrency.is_some()
-            || self.rate.is_some();
-        wanted.then(|| Delivery {
-            mode: self.mode.as_deref(),
-            ordering: self.ordering.as_deref(),
-            path: self.path.as_deref(),
-            timeout_ms: self.attempt_timeout.map(|seconds| seconds.saturating_mul(1000)),
+    fn delivery(&self) -> Option<DeliveryInput> {
+        let input = DeliveryInput {
+            mode: self.mode,
+            ordering: self.ordering,
+            path: self.path.clone(),
+            timeout_ms: self.attempt_timeout.map(|seconds| saturate(seconds.saturating_mul(1000))),
             max_concurrency: self.max_concurrency,
             rate_per_second: self.rate,
-        })
+            ..DeliveryInput::default()
+        };
+        (input != DeliveryInput::default()).then_some(input)
     }
 
-    fn health_check(&self) -> Option<HealthCheck<'_>> {
-        let path = self.health_path.as_deref();
-        let kinds = [("http", path.is_some()), ("tcp", self.health_tcp), ("ttl", self.health_ttl)];
+    fn health_check(&self) -> Option<HealthCheckInput> {
+        let kinds = [
+            (HealthCheckKind::Http, self.health_path.is_some()),
+            (HealthCheckKind::Tcp, self.health_tcp),
+            (HealthCheckKind::Ttl, self.health_ttl),
+        ];
         let (kind, _) = kinds.into_iter().find(|(_, is_chosen)| *is_chosen)?;
-        Some(HealthCheck { kind, path, interval_s: self.health_interval })
+
+        Some(HealthCheckInput {
+            kind: Some(kind),
+            path: self.health_path.clone(),
+            interval_s: self.health_interval.map(saturate),
+            ..HealthCheckInput::default()
+        })
     }
 }
 

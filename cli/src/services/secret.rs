@@ -1,7 +1,7 @@
 //! `services secret`: the secret that signs deliveries.
 
 use clap::Subcommand;
-use message_hub_client::{Answer, Call};
+use message_hub_client::{Answer, Call, SecretInput};
 use serde_json::{Map, Value, json};
 
 use super::{Name, service_path};
@@ -35,7 +35,8 @@ impl Secret {
         let Command::Rotate { service, secret_file } = &self.command;
         let call = Call::post(service_path(&service.name, "/secret/rotate"));
         let Some(file) = secret_file else { return Ok(call) };
-        Ok(call.json(json!({ "signing_secret": arg_parsers::file_or_stdin(file)? }).to_string()))
+        let input = SecretInput { signing_secret: Some(arg_parsers::file_or_stdin(file)?) };
+        Ok(call.json(json!(input).to_string()))
     }
 
     /// Prints the secret only if the hub has made it.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use hub_core::time::Timestamp;
 use indicatif::ProgressBar;
 use message_hub_client::{
-    BackfillPreview, BackfillView, Call, Client, SubscribeInput, SubscriptionView, TopicView,
+    BackfillPreview, BackfillView, Call, Client, SubscribeInput, SubscriptionInput, SubscriptionView,
+    TopicView,
 };
 
 use super::SubscriptionName;
@@ -33,12 +34,12 @@ pub(super) struct Args {
 }
 
 impl Args {
-    pub(super) fn add_to(&self, input: SubscribeInput) -> SubscribeInput {
+    pub(super) fn add_to(&self, subscription: SubscriptionInput) -> SubscribeInput {
         SubscribeInput {
+            subscription,
             since: self.since,
             rate_per_second: self.rate,
             dry_run: self.dry_run.then_some(true),
-            ..input
         }
     }
 }

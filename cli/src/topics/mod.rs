@@ -8,7 +8,7 @@ use clap::Subcommand;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
 use hyper::StatusCode;
-use message_hub_client::{Answer, Call, SubscribeInput, SubscriptionView, TopicPage, TopicView};
+use message_hub_client::{Answer, Call, SubscriptionInput, SubscriptionView, TopicPage, TopicView};
 use serde_json::json;
 
 use super::args::ClientArgs;
@@ -149,15 +149,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscribeInput {
+fn filters(types: &[String], entries: Vec<(String, String)>) -> SubscriptionInput {
     let mut metadata: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, value) in entries {
         metadata.entry(name).or_default().push(value);
     }
-    SubscribeInput {
+    SubscriptionInput {
         message_types: arg_parsers::split_list(types).into_iter().map(str::to_owned).collect(),
         metadata,
-        ..SubscribeInput::default()
+        label: None,
     }
 }
 

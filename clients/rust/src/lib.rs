@@ -18,16 +18,28 @@ pub use client::Client;
 pub use cluster::{CatchUpView, ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
 pub use download::Download;
 pub use error::Error;
+pub use hub_types::access::RevocationInput;
+pub use hub_types::breaker::{BreakerConfigInput, BreakerInput, ModeInput, ResetInput};
+pub use hub_types::cluster::{DrainInput, TransferInput};
 pub use hub_types::consumer::{
     AckBatchInput, AckInput, ExtendInput, LeaseView, NackInput, ReceiveInput, ReceivedBatch, ReceivedMessage,
 };
+pub use hub_types::enums::{
+    BodyFormat, DeliveryMode, Group, HealthCheckKind, JobAction, KeyForm, KeyOrdering, SagaResolution,
+};
 pub use hub_types::id::MessageId;
+pub use hub_types::job::{JobFilter, JobInput};
 pub use hub_types::message::{
     AcceptedView, AttemptView, CopyView, MessageOutcomeView, MessagePage, MessageStatus, MessageView,
     ReplyView, WaitingFor,
 };
 pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::resend::{ResendError, ResendKind};
+pub use hub_types::resolve::{ResolveInput, SagaResolveInput};
+pub use hub_types::service::{
+    DeliveryInput, Headers, HealthCheckInput, InstanceInput, MaintenanceInput, RegistrationInput, RetryInput,
+    SecretInput, TransactionsInput,
+};
 pub use hub_types::time::Timestamp;
 pub use hub_types::topic::{
     BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput, SubscriptionView, TopicInput,

@@ -113,7 +113,7 @@ impl Messages<'_> {
         attempt: u32,
         input: &AckInput,
     ) -> Result<LeaseView, MessageError> {
-        let body = AttemptAck { attempt: Some(attempt), input };
+        let body = AttemptAck { attempt: Some(attempt), reply: input.reply.as_deref(), reply_dropped: false };
         Ok(self.client.send(post(format!("{MESSAGES}/{id}/ack"), &body)?).await?.json()?)
     }
 

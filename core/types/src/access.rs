@@ -1,4 +1,4 @@
-//! The requests and responses about access rules.
+//! The requests and responses about access rules, and the request that revokes tokens.
 
 use std::fmt;
 
@@ -133,4 +133,20 @@ pub struct DenialCount {
     pub denial: Denial,
     /// Calls, messages, runs of schedules, and copies of publications.
     pub count: u64,
+}
+
+/// What to revoke: exactly one of the two.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", schema(example = json!({"subject": "leaked-service"})))]
+pub struct RevocationInput {
+    /// The `jti` of one token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
+    pub token_id: Option<String>,
+    /// All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 255))]
+    pub subject: Option<String>,
 }

@@ -96,34 +96,39 @@ pub struct ReceivedMessage<'a> {
 }
 
 /// The result of the work on a message.
+// The client has released it, so it cannot get new fields.
 #[derive(Clone, Debug, Default, Serialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[cfg_attr(feature = "openapi", schema(example = json!({"reply": {"pages": 12}})))]
 pub struct AckInput {
     /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
     pub reply: Option<Box<RawValue>>,
 }
 
-/// An ack that may name its attempt.
-#[derive(Clone, Copy, Debug, Serialize)]
+/// The result of the work on a message.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = AckInput))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"attempt": 1, "reply": {"pages": 12}})))]
 pub struct AttemptAck<'a> {
-    /// The `attempt` of the message as you received it. Nodes before 0.4 refuse it.
+    /// The `attempt` of the message as you received it. If a later attempt holds the message, its ordering key waits for that one.
+    // Nodes before 0.4 refuse it.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub attempt: Option<u32>,
-    /// The other fields.
-    #[serde(flatten)]
-    pub input: &'a AckInput,
+    /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub reply: Option<&'a RawValue>,
+    /// The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say why.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub reply_dropped: bool,
 }
 
 /// Several messages whose work is done.
+// The client has released it, so it cannot get new fields. The API has a type with `attempts`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[cfg_attr(feature = "openapi", schema(example = json!({"ids": ["019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"]})))]
 pub struct AckBatchInput {
     /// Their ids.
-    #[cfg_attr(feature = "openapi", schema(value_type = Vec<String>, max_items = 1000))]
     pub ids: Vec<MessageId>,
 }
 
@@ -170,7 +175,7 @@ pub struct LeaseView {
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,
     /// `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
     pub status: MessageStatus,
     /// When the retry is due.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -4,18 +4,25 @@
 
 pub mod access;
 pub mod backoff;
+pub mod breaker;
+pub mod browser;
+pub mod cluster;
 pub mod command;
 pub mod consumer;
+pub mod enums;
 pub mod error;
 pub mod hash;
 pub mod hold;
 pub mod id;
+pub mod job;
 pub mod message;
 pub mod message_input;
 pub mod origin;
 pub mod parse;
 pub mod raw_json;
 pub mod resend;
+pub mod resolve;
+pub mod service;
 pub mod shell;
 pub mod size;
 pub mod target_reason;

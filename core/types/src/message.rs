@@ -75,7 +75,7 @@ pub struct MessageView<'a> {
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub keep_reply: bool,
     /// Its current state.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
     pub status: MessageStatus,
     /// Retries since acceptance or the last replay.
     pub retry_count: u32,
@@ -104,7 +104,7 @@ pub struct MessageView<'a> {
     /// `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
     /// them).
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, example = "circuit_breaker"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::HeldBackBy>))]
     pub held_back_by: Option<Cow<'static, str>>,
     /// What it waits for. Left out of lists, and once the message has reached a final state.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,7 +114,7 @@ pub struct MessageView<'a> {
     pub max_retries: Option<u8>,
     /// Why it is a dead letter.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, example = "exhausted"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::DeadReason>))]
     pub reason: Option<Cow<'a, str>>,
     /// What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -223,14 +223,14 @@ pub struct AttemptView {
     /// How long it took, in milliseconds.
     pub duration_ms: u32,
     /// `delivered`, `failed`, `rejected`, `not_sent`, `no_answer` or `hub_fault`.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::AttemptOutcome))]
     pub outcome: Cow<'static, str>,
     /// The HTTP status, if the target answered.
     #[cfg_attr(feature = "openapi", schema(required = true))]
     pub http_status: Option<u16>,
     /// The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it;
     /// `reply_cut` if the reply was too long, incomplete or not text.
-    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::ErrorClass>, required = true))]
     pub error_class: Option<Arc<str>>,
     /// First KiB of the answer's body, or all of a reply.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required = true))]
@@ -273,7 +273,7 @@ pub struct MessageOutcomeView {
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = "uuid"))]
     pub id: MessageId,
     /// Its state.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "delivered"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::MessageStatus))]
     pub status: MessageStatus,
     /// When it was accepted.
     #[cfg_attr(feature = "openapi", schema(value_type = String, format = DateTime))]
@@ -294,7 +294,7 @@ pub struct WaitingFor {
     /// `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
     /// `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
     /// For a participant also `transactions_resume`.
-    #[cfg_attr(feature = "openapi", schema(value_type = String, example = "circuit_breaker"))]
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::enums::WaitReason))]
     pub reason: Cow<'static, str>,
     /// When the wait ends by itself; absent if something has to happen first.
     #[serde(skip_serializing_if = "Option::is_none")]

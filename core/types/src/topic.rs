@@ -20,21 +20,8 @@ pub struct TopicInput {
 /// A [`SubscribeInput`] without a backfill.
 // The client has released it, so it cannot get new fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SubscriptionInput {
-    /// See [`SubscribeInput::message_types`].
-    pub message_types: Vec<String>,
-    /// See [`SubscribeInput::metadata`].
-    pub metadata: BTreeMap<String, Vec<String>>,
-    /// See [`SubscribeInput::label`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub label: Option<String>,
-}
-
-/// Which publications a subscriber gets. A publication must pass both filters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = SubscriptionInput))]
-#[cfg_attr(feature = "openapi", schema(example = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}})))]
-pub struct SubscribeInput {
     /// Patterns of message types, in which `*` stands for any characters; all types if empty.
     #[cfg_attr(feature = "openapi", schema(required = false, max_items = 100))]
     pub message_types: Vec<String>,
@@ -45,6 +32,17 @@ pub struct SubscribeInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 100))]
     pub label: Option<String>,
+}
+
+/// Which publications a subscriber gets. A publication must pass both filters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = SubscriptionInput))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"message_types": ["order.*"], "metadata": {"region": ["eu"]}})))]
+pub struct SubscribeInput {
+    /// The filters and the label.
+    #[serde(flatten)]
+    #[cfg_attr(feature = "openapi", schema(inline))]
+    pub subscription: SubscriptionInput,
     /// Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or later, unless it has
     /// had them. Needs the scope `topics:manage`.
     #[serde(skip_serializing_if = "Option::is_none")]

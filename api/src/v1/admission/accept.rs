@@ -31,7 +31,7 @@ pub struct AcceptedView {
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
     /// Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`.
-    #[schema(value_type = String, example = "pending")]
+    #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
     /// When it was accepted.
     #[schema(value_type = String, format = DateTime)]

@@ -8,8 +8,8 @@ use axum::response::Response;
 use hub_core::breaker::Config;
 use hub_core::control::BreakerChange;
 use hub_core::error::{FieldError, code};
+use hub_types::breaker::{BreakerConfigInput, BreakerInput};
 
-use super::input::BreakerConfigInput;
 use super::operate::{authorized_service, breaker_override, propose, read_reason};
 use super::view::BreakerDetail;
 use crate::extract::{Params, read_priority_body};
@@ -51,8 +51,10 @@ pub(super) async fn configure(
     // Settings left out get their defaults from the newest state, so that every node gives the same result.
     let state = read(&hub, hub_core::port::Consistency::Linearizable).await?.state;
     let base = *state.base_breaker_config(&service);
-    let ((reason, config), mut errors) =
-        json::read_fields(&body.bytes, |reader| (read_reason(reader), read_settings(reader, base)))?;
+    let (BreakerConfigInput { reason, settings }, mut errors) = json::read_fields(&body.bytes, |reader| {
+        BreakerConfigInput { reason: read_reason(reader), settings: read_settings(reader) }
+    })?;
+    let config = apply_settings(&settings, base);
     errors.extend(config.iter().flat_map(Config::check).map(with_api_field_name));
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
@@ -61,37 +63,43 @@ pub(super) async fn configure(
     propose(&hub, &change, service, request, BreakerChange::Configure(config)).await
 }
 
-/// The settings in the body, with those left out taken from `base`; `None` if the body has none.
-pub(in crate::v1) fn read_settings(reader: &mut Reader<'_, '_, '_>, base: Config) -> Option<Config> {
-    let mut named = false;
-    let mut whole = |reader: &mut Reader<'_, '_, '_>, name: &str| {
+/// Reads the settings. [`Config::check`] checks their ranges.
+pub(in crate::v1) fn read_settings(reader: &mut Reader<'_, '_, '_>) -> BreakerInput {
+    let mut whole = |name: &str| {
         let number = reader.typed::<i64>(name, "a whole number")?;
-        named = true;
         // A value that does not fit the type is out of every range too, and reported as such.
         Some(u32::try_from(number.max(0)).unwrap_or(u32::MAX))
     };
-    let mut config = base;
-    for (name, field) in [
-        ("reset_timeout_s", &mut config.reset_timeout_s),
-        ("failure_threshold", &mut config.failure_threshold),
-        ("window_s", &mut config.window_s),
-        ("min_calls", &mut config.min_calls),
-        ("success_threshold", &mut config.success_threshold),
-        ("max_open_s", &mut config.max_open_s),
-    ] {
-        *field = whole(reader, name).unwrap_or(*field);
+
+    BreakerInput {
+        reset_timeout_s: whole("reset_timeout_s"),
+        failure_threshold: whole("failure_threshold"),
+        window_s: whole("window_s"),
+        min_calls: whole("min_calls"),
+        success_threshold: whole("success_threshold"),
+        max_open_s: whole("max_open_s"),
+        slow_ms: whole("slow_ms"),
+        failure_rate: reader.typed("failure_rate", "a number"),
+        slow_rate: reader.typed("slow_rate", "a number"),
     }
-    config.slow_ms = whole(reader, "slow_ms").or(config.slow_ms);
-    for (name, field) in
-        [("failure_rate", &mut config.failure_permille), ("slow_rate", &mut config.slow_permille)]
-    {
-        if let Some(rate) = reader.typed::<f64>(name, "a number") {
-            named = true;
-            // A cast of a float stays within the bounds of the integer.
-            *field = (rate * 1_000.0).round() as u16;
-        }
-    }
-    named.then_some(config)
+}
+
+/// The settings, with those left out taken from `base`; `None` if all are left out.
+pub(in crate::v1) fn apply_settings(input: &BreakerInput, base: Config) -> Option<Config> {
+    // A cast of a float stays within the bounds of the integer.
+    let permille = |rate: f64| (rate * 1_000.0).round() as u16;
+
+    (*input != BreakerInput::default()).then(|| Config {
+        reset_timeout_s: input.reset_timeout_s.unwrap_or(base.reset_timeout_s),
+        failure_threshold: input.failure_threshold.unwrap_or(base.failure_threshold),
+        window_s: input.window_s.unwrap_or(base.window_s),
+        min_calls: input.min_calls.unwrap_or(base.min_calls),
+        success_threshold: input.success_threshold.unwrap_or(base.success_threshold),
+        max_open_s: input.max_open_s.unwrap_or(base.max_open_s),
+        slow_ms: input.slow_ms.or(base.slow_ms),
+        failure_permille: input.failure_rate.map_or(base.failure_permille, permille),
+        slow_permille: input.slow_rate.map_or(base.slow_permille, permille),
+    })
 }
 
 /// An error for a setting out of range, under its name in the API.

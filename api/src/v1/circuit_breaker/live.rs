@@ -75,7 +75,7 @@ pub struct RestView {
     #[schema(value_type = String, format = DateTime)]
     pub until: Timestamp,
     /// `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a fault of its own.
-    #[schema(value_type = String, example = "retry_after")]
+    #[schema(value_type = crate::enums::RestReason)]
     pub reason: &'static str,
 }
 

@@ -2,7 +2,6 @@
 
 mod config;
 mod event;
-mod input;
 mod live;
 mod operate;
 mod read;
@@ -14,9 +13,8 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use config::{read_settings, with_api_field_name};
+pub(super) use config::{apply_settings, read_settings, with_api_field_name};
 pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
-pub use input::{BreakerConfigInput, ModeInput, ResetInput};
 pub(super) use live::ejected_instances;
 pub use live::{RestView, WindowStatus, WindowView};
 pub(super) use operate::end_cooldowns;

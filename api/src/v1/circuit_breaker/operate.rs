@@ -14,8 +14,8 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
 use hub_core::time::Timestamp;
+use hub_types::breaker::{ModeInput, ResetInput};
 
-use super::input::{ModeInput, ResetInput};
 use super::live::ejected_instances;
 use super::read::{detail, record};
 use super::view::BreakerDetail;
@@ -42,12 +42,12 @@ pub(super) fn breaker_override(
     hub: &Hub,
     change: &ChangeRequest,
     service: &ServiceName,
-    reason: Option<Arc<str>>,
+    reason: Option<String>,
 ) -> Result<BreakerOverride, Problem> {
     let expected = if_match(&change.headers)?;
     let if_epoch =
         expected.and_then(|expected| expected.pick(Some(record(&hub.view.current(), service).epoch)));
-    Ok(BreakerOverride { actor: change.actor(), reason, if_epoch })
+    Ok(BreakerOverride { actor: change.actor(), reason: reason.map(Arc::from), if_epoch })
 }
 
 /// Proposes the change and shows the breaker after it.
@@ -131,7 +131,8 @@ pub(super) async fn reset(
 ) -> Result<Response, Problem> {
     let service = authorized_service(&change, &service)?;
     params.finish()?;
-    let reason = parse_optional_body(&hub, &change, body, read_reason).await?.flatten();
+    let parse = |reader: &mut Reader<'_, '_, '_>| ResetInput { reason: read_reason(reader) };
+    let ResetInput { reason } = parse_optional_body(&hub, &change, body, parse).await?.unwrap_or_default();
     let request = breaker_override(&hub, &change, &service, reason)?;
     propose(&hub, &change, service, request, BreakerChange::Reset).await
 }
@@ -259,8 +260,12 @@ async fn set_mode(
 ) -> Result<Response, Problem> {
     let service = authorized_service(change, service)?;
     params.finish()?;
-    let parse = |reader: &mut Reader<'_, '_, '_>| (read_reason(reader), read_until(reader));
-    let (reason, until) = parse_optional_body(hub, change, body, parse).await?.unwrap_or_default();
+    let parse = |reader: &mut Reader<'_, '_, '_>| ModeInput {
+        reason: read_reason(reader),
+        until: read_until(reader),
+    };
+    let ModeInput { reason, until } =
+        parse_optional_body(hub, change, body, parse).await?.unwrap_or_default();
     if reason.is_none() && mode != Mode::Auto {
         let detail = "is required: explain why you override the breaker";
         let pointer = "/reason".to_owned();
@@ -289,7 +294,7 @@ pub(super) async fn parse_optional_body<T>(
     json::read_valid(body.or_empty_object(), read).map(Some)
 }
 
-pub(super) fn read_reason(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
+pub(super) fn read_reason(reader: &mut Reader<'_, '_, '_>) -> Option<String> {
     let reason = reader.text("reason")?;
     if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.chars().any(char::is_control) {
         reader.invalid("reason", format!("must be 1 to {MAX_REASON_BYTES} bytes without control characters"));

@@ -48,7 +48,7 @@ pub(super) fn record(state: &control::State, name: &ServiceName) -> Arc<Record> 
     operation_id = "listBreakers",
     tag = "circuit breakers",
     params(
-        ("state" = Option<String>, Query, description = "`closed`, `open` or `half_open`."),
+        ("state" = Option<StateView>, Query, description = "`closed`, `open` or `half_open`."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
         ConsistencyParam,

@@ -84,8 +84,8 @@ impl WatchSource for BreakerWatchSource {
     params(
         ("index" = Option<u64>, Query, description = "The `index` of the previous answer."),
         ("wait" = Option<u32>, Query, description = "Longest wait in seconds, 0 to 60; default 30. Ignored for a stream.", minimum = 0, maximum = 60),
-        ("state" = Option<String>, Query, description = "`closed`, `open` or `half_open`."),
-        ("consistency" = Option<String>, Query, description = "`stale`: this node's own state, which may lag; default `linearizable`. Only for an immediate answer."),
+        ("state" = Option<StateView>, Query, description = "`closed`, `open` or `half_open`."),
+        ("consistency" = Option<crate::enums::Consistency>, Query, description = "`stale`: this node's own state, which may lag; default `linearizable`. Only for an immediate answer."),
         ("Last-Event-ID" = Option<u64>, Header, description = "Instead of `index`, for a stream."),
     ),
     responses((status = 200, description = "All matching breakers.", content(

@@ -1,7 +1,6 @@
 //! The cluster: its status, quorum checks and operator actions.
 
 mod backup;
-mod input;
 mod operate;
 mod read;
 mod view;
@@ -11,7 +10,6 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use input::{DrainInput, TransferInput};
 pub use view::{
     ClusterView, DrainView, GroupView, GroupsView, NodeView, QuorumView, ResumeView, StandstillView,
     TransferView, UpgradeView,

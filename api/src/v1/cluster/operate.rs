@@ -12,12 +12,13 @@ use hub_core::control::{Command, Formats};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{ClusterError, Group};
+use hub_types::cluster::{DrainInput, TransferInput};
+use hub_types::enums;
 
-use super::input::{DrainInput, TransferInput};
 use super::view::{DrainView, ResumeView, TransferView, UpgradeView};
 use crate::extract::{Params, has_no_body, read_body, reject_preconditions, reject_untyped_body};
 use crate::hub::Hub;
-use crate::json;
+use crate::json::{self, Reader};
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::consumer::shorten_leases;
@@ -252,22 +253,21 @@ async fn requested_node(
         return Ok(hub.cluster.node_id());
     }
     let body = read_body(hub, &change.headers, body, MAX_BODY, false).await?;
-    let node = json::read_valid(body.or_empty_object(), |reader| reader.number("node_id", 0, u64::MAX))?;
-    Ok(node.map_or_else(|| hub.cluster.node_id(), NodeId))
+    let DrainInput { node_id } = json::read_valid(body.or_empty_object(), |reader| DrainInput {
+        node_id: reader.number("node_id", 0, u64::MAX),
+    })?;
+    Ok(node_id.map_or_else(|| hub.cluster.node_id(), NodeId))
 }
 
 fn read_transfer(body: &[u8]) -> Result<(Group, Option<NodeId>), Problem> {
-    let mut errors = Vec::new();
-    let mut reader = json::read_object(body, &mut errors)?;
-    let name = reader.required_text("group");
-    let group = name.as_deref().and_then(|name| Group::ALL.into_iter().find(|group| group.as_str() == name));
-    if name.is_some() && group.is_none() {
-        reader.invalid("group", "must be \"control\" or \"messages\"");
-    }
-    let to = reader.number("to", 0, u64::MAX).map(NodeId);
-    reader.finish();
-    match group {
-        Some(group) if errors.is_empty() => Ok((group, to)),
-        _ => Err(Problem::fields(errors)),
-    }
+    let TransferInput { group, to } = json::read_valid(body, |reader| TransferInput {
+        group: reader.required("group", Reader::parsed).unwrap_or(enums::Group::Control),
+        to: reader.number("to", 0, u64::MAX),
+    })?;
+
+    let group = match group {
+        enums::Group::Control => Group::Control,
+        enums::Group::Messages => Group::Messages,
+    };
+    Ok((group, to.map(NodeId)))
 }

@@ -181,7 +181,7 @@ pub struct NodeView {
     /// Its software version.
     pub version: String,
     /// `voter` or `learner`.
-    #[schema(value_type = String, example = "voter")]
+    #[schema(value_type = crate::enums::NodeRole)]
     pub role: &'static str,
     /// Whether it answered recently.
     pub live: bool,
@@ -191,7 +191,7 @@ pub struct NodeView {
     pub applied: BTreeMap<String, u64>,
     /// Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or
     /// `require`; null if not reported yet.
-    #[schema(value_type = Option<String>, example = "require", required = true)]
+    #[schema(value_type = Option<crate::enums::Encryption>, required = true)]
     pub tls: Option<&'static str>,
     /// Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows all checks.
     pub troubles: BTreeMap<String, CheckView>,
@@ -291,7 +291,7 @@ pub struct ResumeView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TransferView {
     /// The group.
-    #[schema(value_type = String, example = "control")]
+    #[schema(value_type = crate::enums::Group)]
     pub group: &'static str,
     /// Its new leader.
     pub leader: u64,

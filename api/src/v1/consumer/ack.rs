@@ -13,9 +13,8 @@ use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Attempt, MAX_REPLY_BYTES, Status, Summary};
 use hub_core::port::{AckOutcome, Consistency};
-use hub_types::consumer::LeaseView;
+use hub_types::consumer::{AttemptAck, LeaseView};
 use serde::Serialize;
-use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::audit::ConsumerAudit;
@@ -30,23 +29,8 @@ use crate::v1::message::{conflict, no_message};
 /// Most ids in one call.
 const MAX_IDS: usize = 1_000;
 
-/// The result of the work on a message.
-// The client's types of these names are released, so they cannot get new fields.
-#[derive(ToSchema)]
-#[schema(example = json!({"attempt": 1, "reply": {"pages": 12}}))]
-struct AckInput<'a> {
-    /// The `attempt` of the message as you received it. If a later attempt holds the message, its ordering key waits for that one.
-    #[schema(minimum = 1)]
-    attempt: Option<u32>,
-    /// Any JSON of at most 64 KiB, for a sender that waits or has set `keep_reply`.
-    #[schema(value_type = Option<Value>)]
-    reply: Option<&'a RawValue>,
-    /// The work has a result that cannot be sent. The sender gets a reply without `body`, and `reply` may say why.
-    #[schema(required = false)]
-    reply_dropped: bool,
-}
-
 /// Several messages whose work is done.
+// The client's type of this name is released, so it cannot get `attempts`.
 #[derive(ToSchema)]
 #[schema(example = json!({"ids": ["019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"], "attempts": [1]}))]
 struct AckBatchInput {
@@ -90,7 +74,7 @@ impl AckBatchInput {
     operation_id = "ackMessage",
     tag = "consumers",
     params(("id" = String, Path, description = "The message's id.", format = "uuid")),
-    request_body = Option<AckInput>,
+    request_body = Option<AttemptAck>,
     responses((status = 200, description = "The message is delivered.", body = LeaseView)),
 )]
 pub(super) async fn ack(
@@ -103,8 +87,8 @@ pub(super) async fn ack(
     admit_call(&hub, &change.caller, params).await?;
     let message = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
-    let AckInput { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AckInput {
-        attempt: reader.number("attempt", 1, u32::MAX.into()).map(|attempt| attempt as u32),
+    let AttemptAck { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AttemptAck {
+        attempt: reader.number("attempt", 1, u32::MAX),
         reply: reader.raw("reply"),
         reply_dropped: reader.typed("reply_dropped", "true or false").unwrap_or(false),
     })?;

@@ -25,6 +25,7 @@ use crate::v1::control::ChangeRequest;
 
 /// The longest reason of a nack, in characters.
 const MAX_REASON_CHARS: usize = 1_024;
+const MAX_LEASE_SECONDS: u32 = MAX_LEASE.as_secs() as u32;
 
 /// Return a message
 ///
@@ -49,7 +50,10 @@ pub(super) async fn nack(
     admit_call(&hub, &change.caller, params).await?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let (attempt, nack) = json::read_valid(&body.bytes, |reader| (read_attempt(reader), read_nack(reader)))?;
+    let NackInput { attempt, delay_seconds, reject, reason } = json::read_valid(&body.bytes, read_nack)?;
+    let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    let nack = Nack { delay, reject, reason: reason.map(Arc::from) };
+
     let deadline = hub.deadline();
     let summary = read_own(&hub, &change.caller, id, deadline).await?;
     let work = async {
@@ -136,13 +140,15 @@ pub(super) async fn extend(
     admit_call(&hub, &change.caller, params).await?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let (attempt, seconds) = json::read_valid(&body.bytes, |reader| {
-        (read_attempt(reader), reader.required_number("seconds", 1, MAX_LEASE.as_secs()).unwrap_or_default())
+    let ExtendInput { attempt, seconds } = json::read_valid(&body.bytes, |reader| ExtendInput {
+        attempt: read_attempt(reader),
+        seconds: reader.required_number("seconds", 1, MAX_LEASE_SECONDS).unwrap_or_default(),
     })?;
+
     let deadline = hub.deadline();
     let summary = read_own(&hub, &change.caller, id, deadline).await?;
     let lease = find_lease(id, &summary, attempt)?;
-    let until = hub.clock.now().plus(Duration::from_secs(seconds));
+    let until = hub.clock.now().plus(Duration::from_secs(seconds.into()));
 
     let audit = ConsumerAudit::new(&hub, &change, "message.extend", [(id, &summary.target)]);
     audit.around(settle(&hub, lease.extend(until), deadline)).await?;
@@ -150,13 +156,14 @@ pub(super) async fn extend(
 }
 
 fn read_attempt(reader: &mut Reader<'_, '_, '_>) -> u32 {
-    reader.required_number("attempt", 1, u32::MAX.into()).unwrap_or_default() as u32
+    reader.required_number("attempt", 1, u32::MAX).unwrap_or_default()
 }
 
-fn read_nack(reader: &mut Reader<'_, '_, '_>) -> Nack {
-    let delay = reader.number("delay_seconds", 0, MAX_LEASE.as_secs()).map(Duration::from_secs);
+fn read_nack(reader: &mut Reader<'_, '_, '_>) -> NackInput {
+    let attempt = read_attempt(reader);
+    let delay_seconds = reader.number("delay_seconds", 0, MAX_LEASE_SECONDS);
     let reject = reader.typed("reject", "true or false").unwrap_or(false);
-    if reject && delay.is_some() {
+    if reject && delay_seconds.is_some() {
         reader.invalid("delay_seconds", "cannot be combined with reject: a rejected message is not retried");
     }
     let reason = reader.text("reason");
@@ -166,7 +173,7 @@ fn read_nack(reader: &mut Reader<'_, '_, '_>) -> Nack {
     {
         reader.invalid("reason", format!("must be at most {MAX_REASON_CHARS} characters, none of them NUL"));
     }
-    Nack { delay, reject, reason: reason.map(Arc::from) }
+    NackInput { attempt, delay_seconds, reject, reason: reason.map(String::from) }
 }
 
 async fn read_own(hub: &Hub, caller: &Caller, id: MessageId, deadline: Instant) -> Result<Summary, Problem> {

@@ -25,10 +25,10 @@ use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
 
-const MAX_MESSAGES: u64 = 100;
-const DEFAULT_LEASE_SECONDS: u64 = 30;
+const MAX_MESSAGES: u32 = 100;
+const DEFAULT_LEASE_SECONDS: u32 = 30;
 /// If a response is lost, its messages wait for this long.
-const MAX_LEASE_SECONDS: u64 = 300;
+const MAX_LEASE_SECONDS: u32 = 300;
 
 /// Receive messages
 ///
@@ -56,19 +56,18 @@ pub(super) async fn receive(
     let target = service_name(&name)?;
     change.caller.require_consumer(&target)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let (count, lease, wait) = json::read_valid(&body.bytes, |reader| {
-        (
-            reader.number("max", 1, MAX_MESSAGES).unwrap_or(1) as u32,
-            Duration::from_secs(
-                reader.number("lease_seconds", 1, MAX_LEASE_SECONDS).unwrap_or(DEFAULT_LEASE_SECONDS),
-            ),
-            reader.number("wait_seconds", 0, MAX_WAIT_SECONDS.into()).unwrap_or(0) as u32,
-        )
-    })?;
+    let ReceiveInput { max, lease_seconds, wait_seconds } =
+        json::read_valid(&body.bytes, |reader| ReceiveInput {
+            max: reader.number("max", 1, MAX_MESSAGES),
+            lease_seconds: reader.number("lease_seconds", 1, MAX_LEASE_SECONDS),
+            wait_seconds: reader.number("wait_seconds", 0, MAX_WAIT_SECONDS),
+        })?;
     drop(body);
     require_pull(&hub, &target).await?;
 
-    let long_poll = LongPoll::begin(&hub, &change.caller, half_close, wait)?;
+    let long_poll = LongPoll::begin(&hub, &change.caller, half_close, wait_seconds.unwrap_or(0))?;
+    let count = max.unwrap_or(1);
+    let lease = Duration::from_secs(lease_seconds.unwrap_or(DEFAULT_LEASE_SECONDS).into());
     let timeout = hub.options.get().deadline;
     let receive = Receive { target, count, lease, timeout, wait: Box::pin(long_poll.over()) };
     let leased = hub.consumers.receive(receive).await.map_err(receive_problem)?;

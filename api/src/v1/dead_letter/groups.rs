@@ -38,7 +38,7 @@ pub struct DeadLetterGroup {
     #[schema(value_type = String)]
     pub service: Arc<str>,
     /// Why the hub gave up.
-    #[schema(value_type = String, example = "exhausted")]
+    #[schema(value_type = crate::enums::DeadReason)]
     pub reason: Arc<str>,
     /// The last error; null if no attempt was made.
     #[schema(value_type = Option<String>, required = true, example = "could not connect to the target")]
@@ -71,7 +71,7 @@ pub struct DeadLetterFilter {
     #[schema(value_type = String)]
     pub service: Arc<str>,
     /// `reason`.
-    #[schema(value_type = String, example = "exhausted")]
+    #[schema(value_type = crate::enums::DeadReason)]
     pub reason: Arc<str>,
     /// `error`.
     #[schema(value_type = String, example = "could not connect to the target")]

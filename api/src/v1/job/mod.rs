@@ -14,7 +14,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(crate) use preview::{exceeded_history, find_matches};
-pub use view::{JobExclusion, JobFilter, JobInput, JobPage, JobPreview, JobView};
+pub use view::{JobExclusion, JobPage, JobPreview, JobView};
 
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobId};

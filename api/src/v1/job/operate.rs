@@ -11,11 +11,11 @@ use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::control::{Command, JobCommand, Refusal, Reply};
 use hub_core::job::{Action, Job, JobSpec};
+use hub_types::job::JobInput;
 
 use super::parse::{Requester, job_spec};
 use super::preview::preview;
-use super::{JobInput, JobPreview};
-use super::{JobKind, JobView, job_id};
+use super::{JobKind, JobPreview, JobView, job_id};
 use crate::extract::{Params, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};

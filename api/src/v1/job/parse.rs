@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use hub_core::delivery::DeadReason;
 use hub_core::error::FieldError;
-use hub_core::id::{MessageId, ServiceName};
+use hub_core::id::MessageId;
 use hub_core::job::{Action, JobSpec, MAX_IDS, MAX_PER_SECOND, Selector};
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
+use hub_types::enums::JobAction;
+use hub_types::job::{JobFilter, JobInput};
 
 use super::JobKind;
 use crate::extract::one_of;
@@ -27,82 +29,116 @@ pub(super) struct Requester {
 
 /// Parses the spec. The flag says whether it is a dry run.
 pub(super) fn job_spec(body: &[u8], kind: JobKind, requester: Requester) -> Result<(JobSpec, bool), Problem> {
-    let mut errors = Vec::new();
-    let mut reader = json::read_object(body, &mut errors)?;
-    let is_object = reader.has_no_errors();
-    let action = action(&mut reader, kind);
-    let selector = reader.object("filter", |mut reader| {
-        let selector = selection(&mut reader, kind);
-        reader.finish();
-        selector
-    });
-    if selector.is_none() && is_object {
-        reader.invalid("filter", "is required: say which messages");
-    }
-    let rate = reader.number("rate_per_second", 1, MAX_PER_SECOND.into());
-    let reason = reader.text("reason").map(Arc::from).or(requester.reason);
-    let is_dry = reader.typed("dry_run", "true or false").unwrap_or(false);
-    reader.finish();
-    let (Some(action), Some(selector), true) = (action, selector, errors.is_empty()) else {
+    let (input, errors) = json::read_fields(body, |reader| read(reader, kind))?;
+    let Some(JobInput { action, filter, rate_per_second, reason, dry_run }) =
+        input.filter(|_| errors.is_empty())
+    else {
         return Err(Problem::fields(errors));
     };
+
     let spec = JobSpec {
-        action,
-        selector,
-        per_second: rate.and_then(|rate| rate.try_into().ok()).unwrap_or(DEFAULT_RATE),
+        action: match action {
+            JobAction::Replay => Action::Replay,
+            JobAction::Discard => Action::Discard,
+            JobAction::Cancel => Action::Cancel,
+            JobAction::Resend => Action::Resend,
+            JobAction::Erase => Action::Erase,
+            JobAction::Backfill => Action::Backfill,
+        },
+        selector: selector(filter),
+        per_second: rate_per_second.unwrap_or(DEFAULT_RATE),
         by: requester.by,
-        reason,
+        reason: reason.map(Arc::from).or(requester.reason),
         started_at: requester.requested_at,
     };
     spec.check().map_err(|error| Problem::fields(vec![error]))?;
-    Ok((spec, is_dry))
+    Ok((spec, dry_run == Some(true)))
 }
 
-fn action(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<Action> {
-    let text = reader.required_text("action")?;
-    let all = [Action::Replay, Action::Discard, Action::Cancel, Action::Resend, Action::Erase];
-    let found = all.into_iter().find(|action| kind.allows(*action) && action.as_str() == text);
-    if found.is_none() {
-        let detail = match kind {
-            JobKind::DeadLetters => "must be \"replay\" or \"discard\"",
-            JobKind::Messages => "must be \"cancel\", \"resend\" or \"erase\"",
-        };
-        reader.invalid("action", detail);
+fn selector(filter: JobFilter) -> Selector {
+    Selector {
+        target: filter.service,
+        sender: filter.sender,
+        message_type: filter.message_type.map(Arc::from),
+        status: Status::ALL.into_iter().find(|status| filter.status.as_deref() == Some(status.as_str())),
+        reason: filter.reason.map(Arc::from),
+        error_contains: filter.error_contains.map(Arc::from),
+        error: filter.error.as_deref().map(exact_cause),
+        target_reason: filter.target_reason.as_deref().map(exact_cause),
+        http_status: filter.http_status,
+        after: filter.died_after.or(filter.created_after),
+        before: filter.died_before.or(filter.created_before),
+        ids: filter.ids.into(),
+        correlation_id: filter.correlation_id.map(Arc::from),
+        with_copies: false,
+        subscriber: None,
     }
-    found
 }
 
-fn selection(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Selector {
+fn read(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<JobInput> {
+    let is_object = reader.has_no_errors();
+    let action = action(reader, kind);
+    let filter = reader.object("filter", |reader| filter(reader, kind));
+    if filter.is_none() && is_object {
+        reader.invalid("filter", "is required: say which messages");
+    }
+
+    let rate_per_second = reader.number("rate_per_second", 1, MAX_PER_SECOND);
+    let reason = reader.string("reason");
+    let dry_run = reader.typed("dry_run", "true or false");
+    Some(JobInput { action: action?, filter: filter?, rate_per_second, reason, dry_run })
+}
+
+fn action(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> Option<JobAction> {
+    use JobAction::{Cancel, Discard, Erase, Replay, Resend};
+
+    let detail = match (kind, reader.required_text("action")?.parse()) {
+        (JobKind::DeadLetters, Ok(action @ (Replay | Discard)))
+        | (JobKind::Messages, Ok(action @ (Cancel | Resend | Erase))) => return Some(action),
+        (JobKind::DeadLetters, _) => "must be \"replay\" or \"discard\"",
+        (JobKind::Messages, _) => "must be \"cancel\", \"resend\" or \"erase\"",
+    };
+    reader.invalid("action", detail);
+    None
+}
+
+fn filter(reader: &mut Reader<'_, '_, '_>, kind: JobKind) -> JobFilter {
     const NAME: &str = "must be a service's name";
     const TIME: &str = "must be a time such as 2026-11-23T08:55:00Z";
-    let (status, reason, times) = match kind {
+
+    // The fields of the other kind stay unread, and so count as unknown.
+    let of_kind = match kind {
         JobKind::DeadLetters => {
             let valid = format!("must be {}", one_of(DeadReason::ALL.map(DeadReason::as_str)));
-            let reason = parsed::<DeadReason>(reader, "reason", &valid);
-            (None, reason.map(|reason| reason.as_str().into()), ["died_after", "died_before"])
+            JobFilter {
+                reason: parsed(reader, "reason", &valid).map(DeadReason::as_str).map(String::from),
+                died_after: parsed(reader, "died_after", TIME),
+                died_before: parsed(reader, "died_before", TIME),
+                ..JobFilter::default()
+            }
         }
         JobKind::Messages => {
             let valid = format!("must be {}", one_of(Status::ALL.map(Status::as_str)));
-            (parsed::<Status>(reader, "status", &valid), None, ["created_after", "created_before"])
+            JobFilter {
+                status: parsed(reader, "status", &valid).map(Status::as_str).map(String::from),
+                created_after: parsed(reader, "created_after", TIME),
+                created_before: parsed(reader, "created_before", TIME),
+                ..JobFilter::default()
+            }
         }
     };
-    let [after, before] = times.map(|name| parsed::<Timestamp>(reader, name, TIME));
-    Selector {
-        target: parsed::<ServiceName>(reader, "service", NAME),
-        sender: parsed::<ServiceName>(reader, "sender", NAME),
-        message_type: reader.text("message_type").map(Arc::from),
-        status,
-        reason,
-        error_contains: reader.text("error_contains").map(Arc::from),
-        error: reader.text("error").map(|text| exact_cause(&text)),
-        target_reason: reader.text("target_reason").map(|text| exact_cause(&text)),
-        http_status: reader.number("http_status", 100, 999).and_then(|status| status.try_into().ok()),
-        after,
-        before,
+
+    JobFilter {
+        service: parsed(reader, "service", NAME),
+        sender: parsed(reader, "sender", NAME),
+        message_type: reader.string("message_type"),
+        error_contains: reader.string("error_contains"),
+        error: reader.string("error"),
+        target_reason: reader.string("target_reason"),
+        http_status: reader.number("http_status", 100, 999),
         ids: ids(reader),
-        correlation_id: reader.text("correlation_id").map(Arc::from),
-        with_copies: false,
-        subscriber: None,
+        correlation_id: reader.string("correlation_id"),
+        ..of_kind
     }
 }
 
@@ -114,7 +150,7 @@ fn parsed<T: std::str::FromStr>(reader: &mut Reader<'_, '_, '_>, name: &str, det
     value
 }
 
-fn ids(reader: &mut Reader<'_, '_, '_>) -> Arc<[MessageId]> {
+fn ids(reader: &mut Reader<'_, '_, '_>) -> Vec<MessageId> {
     let ids = reader.array("ids", MAX_IDS, |value, path, errors| {
         let id = serde_json::from_str::<MessageId>(value.get()).ok();
         if id.is_none() {
@@ -126,7 +162,7 @@ fn ids(reader: &mut Reader<'_, '_, '_>) -> Arc<[MessageId]> {
     if ids.as_ref().is_some_and(Vec::is_empty) {
         reader.invalid("ids", "must name at least one message");
     }
-    ids.unwrap_or_default().into()
+    ids.unwrap_or_default()
 }
 
 #[cfg(test)]

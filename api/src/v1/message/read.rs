@@ -273,7 +273,7 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
     operation_id = "listMessages",
     tag = "messages",
     params(
-        ("status" = Option<String>, Query, description = "In this state."),
+        ("status" = Option<crate::enums::MessageStatus>, Query, description = "In this state."),
         ("target_service" = Option<String>, Query, description = "For this target."),
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),

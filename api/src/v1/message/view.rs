@@ -132,7 +132,7 @@ pub struct CancelledView {
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
     /// `cancelled`.
-    #[schema(value_type = String, example = "cancelled")]
+    #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
     /// True if the target may have received it in an earlier attempt, whatever it answered. False guarantees that it never
     /// did, and never will.
@@ -146,7 +146,7 @@ pub struct HeldView {
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
     /// Its current state.
-    #[schema(value_type = String, example = "pending")]
+    #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
 }
 

@@ -6,6 +6,8 @@ use hub_core::error::FieldError;
 use hub_core::id::{ServiceName, StepName};
 use hub_core::message::{Fingerprint, MessageInput, Template};
 use hub_core::saga::{Definition, MAX_STEPS, MAX_TIMEOUT_S, Step};
+use hub_types::enums::SagaResolution;
+use hub_types::resolve::SagaResolveInput;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -87,9 +89,7 @@ impl<'a> SagaInput<'a> {
         };
         json::read_valid(body, |reader| Self {
             sender_service: reader.parsed("sender_service"),
-            timeout_seconds: reader
-                .number("timeout_seconds", 1, MAX_TIMEOUT_S.into())
-                .map(|seconds| seconds as u32),
+            timeout_seconds: reader.number("timeout_seconds", 1, MAX_TIMEOUT_S),
             steps: reader.required("steps", read_steps).unwrap_or_default(),
         })
     }
@@ -182,33 +182,14 @@ impl<'a> SagaStepInput<'a> {
     }
 }
 
-/// What an operator has found, or done by hand.
-#[derive(ToSchema)]
-#[schema(example = json!({"outcome": "done", "note": "refunded by bank transfer"}))]
-pub(super) struct SagaResolveInput {
-    /// `done`: the work of the stuck action or compensation is done. `failed`, only for the pivot: it has not happened.
-    #[schema(rename = "outcome", value_type = String)]
-    pub(super) is_done: bool,
-    /// What you have done or found, in at most 200 bytes.
-    #[schema(value_type = String, min_length = 1, max_length = 200)]
-    pub(super) note: Arc<str>,
-    /// If set, the call is refused unless the saga is stuck at this step.
-    #[schema(value_type = Option<String>)]
-    pub(super) step: Option<StepName>,
-}
+pub(super) fn read_resolve(reader: &mut Reader<'_, '_, '_>) -> SagaResolveInput {
+    let outcomes = [SagaResolution::Done, SagaResolution::Failed];
 
-impl SagaResolveInput {
-    pub(super) fn parse(body: &[u8]) -> Result<Self, Problem> {
-        json::read_valid(body, |reader| Self {
-            is_done: reader
-                .required("outcome", |reader, name| reader.choice(name, &[true, false], resolution_word))
-                .unwrap_or_default(),
-            note: read_note(reader).unwrap_or_default(),
-            step: reader.parsed("step"),
-        })
+    SagaResolveInput {
+        outcome: reader
+            .required("outcome", |reader, name| reader.choice(name, &outcomes, SagaResolution::as_str))
+            .unwrap_or(SagaResolution::Failed),
+        note: read_note(reader),
+        step: reader.parsed("step"),
     }
-}
-
-pub(super) const fn resolution_word(is_done: bool) -> &'static str {
-    if is_done { "done" } else { "failed" }
 }

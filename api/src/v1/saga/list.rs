@@ -96,7 +96,7 @@ struct FoundSagas {
     operation_id = "listSagas",
     tag = "sagas",
     params(
-        ("status" = Option<String>, Query, description = "In this state. `ended`: `completed` or `compensated`."),
+        ("status" = Option<crate::enums::SagaStatusFilter>, Query, description = "In this state. `ended`: `completed` or `compensated`."),
         ("idempotency_key" = Option<String>, Query, description = "Started with this key, whether open or ended."),
         ("owner" = Option<String>, Query, description = "Started by a token with this subject. With it, a key is found without a search."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),

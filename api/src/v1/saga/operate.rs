@@ -13,12 +13,15 @@ use hub_core::id::MessageId;
 use hub_core::message::Status;
 use hub_core::port::{CancelOutcome, Consistency, DeadLetterOutcome};
 use hub_core::saga::{Outcome, Refused, Resolution, Saga, Step, StuckReason};
+use hub_types::enums::SagaResolution;
+use hub_types::resolve::SagaResolveInput;
 
-use super::input::SagaResolveInput;
+use super::input::read_resolve;
 use super::lookup::{FoundSaga, owns};
 use super::view::SagaView;
 use crate::extract::{Params, read_body, reject_preconditions};
 use crate::hub::Hub;
+use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
@@ -128,7 +131,9 @@ pub(super) async fn resolve(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
-    let SagaResolveInput { is_done, note, step } = SagaResolveInput::parse(&body.bytes)?;
+    let SagaResolveInput { outcome, note, step } = json::read_valid(&body.bytes, read_resolve)?;
+    let is_done = outcome == SagaResolution::Done;
+    let note = Arc::<str>::from(note);
     change.reason = Some(Arc::clone(&note));
     let found = FoundSaga::by_id(&hub, &change.caller, &id, Consistency::Linearizable).await?;
     let saga = Arc::clone(&found.saga);

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::input::resolution_word;
+use crate::enums::SagaResolution;
 use crate::json;
 use crate::problem::Problem;
 use crate::v1::message::{WaitingFor, breaker_blocker, service_blocker};
@@ -22,6 +22,7 @@ pub(super) struct SagaView<'a> {
     #[schema(value_type = String, format = "uuid")]
     id: SagaId,
     /// Its state. `completed` and `compensated` are final.
+    #[schema(value_type = crate::enums::SagaStatus)]
     status: &'static str,
     /// The subject of the token that started it.
     owner: &'a str,
@@ -33,9 +34,11 @@ pub(super) struct SagaView<'a> {
     step: Option<&'a str>,
     /// Why it compensates, or is about to.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::SagaCause>)]
     cause: Option<&'static str>,
     /// Why it is stuck.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
     /// What it waits for, until it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,6 +80,7 @@ struct SagaStepView<'a> {
     /// Whether it is the pivot.
     pivot: bool,
     /// Its state.
+    #[schema(value_type = crate::enums::SagaStepStatus)]
     status: &'static str,
     /// The response that has accepted or rejected its action. Null if there is none, or it is empty, longer than 4 KiB, or hidden.
     #[schema(value_type = Value)]
@@ -106,6 +110,7 @@ struct SagaMessageView<'a> {
     created_at: Timestamp,
     /// How it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::SagaMessageOutcome>)]
     outcome: Option<&'static str>,
     /// The response that has accepted or rejected it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,7 +128,7 @@ struct SagaMessageView<'a> {
 #[derive(Debug, Serialize, ToSchema)]
 struct SagaResolutionView<'a> {
     /// `done` or `failed`.
-    outcome: &'static str,
+    outcome: SagaResolution,
     /// The operator.
     by: &'a str,
     /// What the operator has done or found.
@@ -137,6 +142,7 @@ pub(crate) struct SagaItem<'a> {
     #[schema(value_type = String, format = "uuid")]
     id: SagaId,
     /// Its state.
+    #[schema(value_type = crate::enums::SagaStatus)]
     status: &'static str,
     /// The subject of the token that started it.
     owner: &'a str,
@@ -149,9 +155,11 @@ pub(crate) struct SagaItem<'a> {
     target_service: &'a str,
     /// Why it compensates, or has compensated.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::SagaCause>)]
     cause: Option<&'static str>,
     /// Why it is stuck.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::enums::SagaStuckReason>)]
     stuck_reason: Option<&'static str>,
     /// When it started.
     #[schema(value_type = String, format = DateTime)]
@@ -258,7 +266,7 @@ fn step_view<'a>(
             reply: shown(one.reply())?,
             error_message: one.report.as_ref().and_then(|report| report.error.as_deref()),
             resolution: one.resolution.as_ref().map(|resolution| SagaResolutionView {
-                outcome: resolution_word(resolution.is_done),
+                outcome: if resolution.is_done { SagaResolution::Done } else { SagaResolution::Failed },
                 by: &resolution.by,
                 note: &resolution.note,
             }),

@@ -49,10 +49,10 @@ pub(super) struct ScheduleInput<'a> {
     #[schema(value_type = ScheduleMessage)]
     message: &'a RawValue,
     /// `skip` leaves a run out while an earlier one is open; default `allow`.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<crate::enums::OverlapPolicy>)]
     overlap: Option<Overlap>,
     /// Of the runs that are more than 60 seconds late, `last` sends the newest, and `none` none; default `last`.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<crate::enums::CatchUpPolicy>)]
     catch_up: Option<CatchUp>,
     /// Whether it fires by itself. If left out, a new schedule is enabled, and an existing one stays as it is.
     pub(super) enabled: Option<bool>,
@@ -66,9 +66,7 @@ impl<'a> ScheduleInput<'a> {
         json::read_valid(body, |reader| Self {
             cron: reader.text("cron").map(|text| text.trim().into()),
             time_zone: reader.text("time_zone").map(|text| text.trim().into()),
-            every_seconds: reader
-                .number("every_seconds", 1, MAX_INTERVAL_S.into())
-                .map(|seconds| seconds as u32),
+            every_seconds: reader.number("every_seconds", 1, MAX_INTERVAL_S),
             message: reader.required("message", Reader::value).unwrap_or(RawValue::NULL),
             overlap: reader.choice("overlap", &[Overlap::Allow, Overlap::Skip], Overlap::as_str),
             catch_up: reader.choice("catch_up", &[CatchUp::Last, CatchUp::None], CatchUp::as_str),

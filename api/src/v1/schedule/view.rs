@@ -39,8 +39,10 @@ pub(super) struct ScheduleView<'a> {
     #[schema(required = false)]
     contents_hidden: bool,
     /// Whether a run is sent while an earlier one is open.
+    #[schema(value_type = crate::enums::OverlapPolicy)]
     overlap: &'static str,
     /// What happens to runs that are more than 60 seconds late.
+    #[schema(value_type = crate::enums::CatchUpPolicy)]
     catch_up: &'static str,
     /// Whether it fires by itself.
     enabled: bool,
@@ -119,7 +121,7 @@ struct ScheduleRunView {
     message_id: MessageId,
     /// The state of the message, which may lag. Absent if the store does not have it, or does not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<crate::enums::MessageStatus>)]
     status: Option<Status>,
 }
 
@@ -130,6 +132,7 @@ struct ScheduleSkipView {
     #[schema(format = DateTime)]
     scheduled_at: String,
     /// Why it was left out.
+    #[schema(value_type = crate::enums::SkipReason)]
     reason: &'static str,
 }
 

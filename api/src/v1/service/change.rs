@@ -15,11 +15,11 @@ use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::registry::{CheckKind, DeliveryMode, KeyOrdering, MAX_INSTANCES, MAX_SERVICES, Service};
+use hub_types::service::RegistrationInput;
 
 use super::command::ServiceRequest;
 use super::headers;
 use super::heartbeat::count_as_heartbeat;
-use super::input::RegistrationInput;
 use super::parse::{self, ParsedRegistration};
 use super::secret::generate_secret;
 use super::view::{RegisteredView, ServiceView};

@@ -14,7 +14,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::last_checks::LastChecks;
-
 /// Health of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -131,7 +130,7 @@ impl From<Health> for HealthView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ServicePause {
     /// `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again.
-    #[schema(value_type = String, example = "gone")]
+    #[schema(value_type = crate::enums::PauseReason)]
     pub reason: &'static str,
     /// Who paused them, or the instance that answered 410.
     pub by: String,
@@ -208,7 +207,7 @@ pub struct InstanceRest {
     #[schema(value_type = String, format = DateTime)]
     pub until: Timestamp,
     /// `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a fault of its own.
-    #[schema(value_type = String, example = "retry_after")]
+    #[schema(value_type = crate::enums::RestReason)]
     pub reason: &'static str,
 }
 
@@ -292,7 +291,7 @@ pub struct HealthSummary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<ServicePause>,
     /// How it gets its messages. Only with `push` does it have instances.
-    #[schema(value_type = String)]
+    #[schema(value_type = crate::enums::ServiceMode)]
     pub mode: &'static str,
     /// Whether its instances are checked. If not, only the circuit breaker shows whether they work.
     pub checked: bool,

@@ -1,259 +1,161 @@
-//! Request bodies about services, as the OpenAPI document describes them. `parse` reads the fields one by one, so that every
-//! mistake is reported; these types are for the document and for clients written in Rust.
+//! Reads a registration field by field. Reports every mistake, and refuses fields that are planned but not supported yet.
 
-use std::collections::BTreeMap;
+use hub_core::error::FieldError;
+use hub_core::id::{InstanceId, ServiceName};
+use hub_core::registry::{DeliverySettings, MAX_INSTANCES, TargetUrl, UrlError};
+use hub_types::consumer::MAX_ATTEMPT_TIMEOUT_MS;
+use hub_types::enums::{DeliveryMode, HealthCheckKind, UnknownWord};
+use hub_types::service::{
+    DeliveryInput, Headers, HealthCheckInput, InstanceInput, RegistrationInput, RetryInput, TransactionsInput,
+};
+use serde_json::value::RawValue;
 
-use serde::Serialize;
-use serde_json::Value;
-use utoipa::ToSchema;
+use super::secret::read_signing_secret;
+use crate::json::{self, Path, Reader};
+use crate::v1::circuit_breaker;
 
-/// A service to register, or to update. `{"name", "url"}` is enough.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-#[schema(example = json!({"name": "inventory", "url": "http://10.0.0.5:9000"}))]
-pub struct RegistrationInput {
-    /// Its unique name.
-    #[schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    pub name: String,
-    /// Short form for a single instance with this URL.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 2048)]
-    pub url: Option<String>,
-    /// Version of the service, for information.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 100)]
-    pub version: Option<String>,
-    /// Its instances; those not named here stay as they are.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 1000)]
-    pub instances: Vec<InstanceInput>,
-    /// How messages are delivered.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub delivery: Option<DeliveryInput>,
-    /// How failed deliveries are retried.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry: Option<RetryInput>,
-    /// How instances are checked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub health_check: Option<HealthCheckInput>,
-    /// How it takes part in transactions.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub transactions: Option<TransactionsInput>,
-    /// When its circuit breaker opens, and for how long, unless an operator sets something else. Settings left out get the
-    /// cluster's defaults.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub breaker: Option<BreakerInput>,
-    /// The message types it accepts; all if empty.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 100)]
-    pub message_types: Vec<String>,
-    /// Any information for users and tools.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
-    pub metadata: Option<Value>,
-    /// Tags for filters.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 50)]
-    pub tags: Vec<String>,
-    /// Names the manifest that manages it. If left out, an existing service keeps its label.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 100)]
-    pub label: Option<String>,
-    /// Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead of a random one. For
-    /// an existing service, it must be one of its valid secrets.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub signing_secret: Option<String>,
+/// Maximum number of items in any list; the registry's own limits are lower.
+const MAX_ITEMS: usize = 1_000;
+
+/// What a body says beyond its valid values.
+#[derive(Clone, Copy)]
+pub(super) struct Form {
+    /// Whether it has only the service's name, instances, label and secret. A setting counts even if it is empty or null.
+    pub(super) instances_only: bool,
+    /// Whether it has `url`, the short form for one instance.
+    pub(super) is_short: bool,
 }
 
-/// An instance of a service.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-pub struct InstanceInput {
-    /// Unique within the service; derived from the URL if left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    pub id: Option<String>,
-    /// Base URL: `http` or `https`, without credentials, query or fragment.
-    #[schema(example = "http://10.0.0.5:9000", min_length = 1, max_length = 2048)]
-    pub url: String,
-    /// Share of the deliveries; default 100.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 1000)]
-    pub weight: Option<u16>,
+/// Reads a registration, and leaves out what is invalid. The order of reading is the order of the errors.
+pub(super) fn read(reader: &mut Reader<'_, '_, '_>) -> (RegistrationInput, Form) {
+    let name: Option<ServiceName> = reader.required("name", Reader::parsed);
+    let url = reader.string("url");
+    let is_short = url.is_some();
+    let instances = reader.array("instances", MAX_INSTANCES, instance);
+    let url = url.filter(|url| check_short_form(reader, url, instances.is_some()));
+    let label = reader.string("label");
+    let signing_secret = read_signing_secret(reader);
+    let form = Form { instances_only: reader.is_exhausted(), is_short };
+
+    let input = RegistrationInput {
+        name: name.map(|name| name.to_string()).unwrap_or_default(),
+        url,
+        instances: instances.unwrap_or_default(),
+        label,
+        signing_secret,
+        delivery: reader.object("delivery", delivery),
+        retry: reader.object("retry", retry),
+        health_check: reader.object("health_check", health_check),
+        version: reader.string("version"),
+        message_types: reader.texts("message_types", MAX_ITEMS).unwrap_or_default(),
+        metadata: reader.value("metadata").map(ToOwned::to_owned),
+        tags: reader.texts("tags", MAX_ITEMS).unwrap_or_default(),
+        breaker: {
+            reject_unsupported(reader, &["ordering"]);
+            reader.object("breaker", circuit_breaker::read_settings)
+        },
+        transactions: reader
+            .object("transactions", |reader| TransactionsInput { path: reader.string("path") }),
+    };
+    (input, form)
 }
 
-/// How messages are delivered.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-pub struct DeliveryInput {
-    /// `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health
-    /// check, breaker or rate.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<String>,
-    /// Appended to the instance's URL; default `/messages`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 1024, pattern = "^/")]
-    pub path: Option<String>,
-    /// Timeout of a delivery attempt, in milliseconds; default 10,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 100, maximum = 300_000)]
-    pub timeout_ms: Option<u32>,
-    /// Most concurrent attempts from one node; default 200. The hub starts with 10 and adapts to how well the target keeps
-    /// up.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 200)]
-    pub max_concurrency: Option<u16>,
-    /// Additional headers for every delivery. The value `(hidden)` leaves a registered one as it is.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[schema(required = false)]
-    pub headers: BTreeMap<String, String>,
-    /// Seconds after which an undelivered message becomes a dead letter; default 7 days.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 31_536_000)]
-    pub max_age_s: Option<u32>,
-    /// Most deliveries a second, from all nodes together; unlimited if left out. Messages above the limit wait, and use up no
-    /// attempts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 100_000)]
-    pub rate_per_second: Option<u32>,
-    /// How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft asks for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub idempotency_key: Option<String>,
-    /// `envelope` (the default): the body is the whole message. `content`: it is only the content, and the other fields are `ce-*`
-    /// headers, as CloudEvents has them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub body: Option<String>,
-    /// `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that
-    /// is replayed, replaced or discarded. Applies to messages that are accepted from now on.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ordering: Option<String>,
+/// Whether `url` gives the service an instance.
+fn check_short_form(reader: &mut Reader<'_, '_, '_>, url: &str, has_instances: bool) -> bool {
+    if has_instances {
+        reader.invalid("url", "is the short form for one instance: give `url` or `instances`");
+        return false;
+    }
+    default_id(url).map_err(|error| reader.invalid("url", error)).is_ok()
 }
 
-/// How failed deliveries are retried. The delay is `uniform(0, min(cap, base·2^n))`.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-pub struct RetryInput {
-    /// First step in milliseconds; default 1,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 3_600_000)]
-    pub base_ms: Option<u32>,
-    /// Longest step in milliseconds; default 1 h.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 86_400_000)]
-    pub cap_ms: Option<u32>,
-    /// Retries after the first attempt; default `MAX_RETRIES`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 0, maximum = 100)]
-    pub max_retries: Option<u8>,
-    /// Additional status codes (300 to 499) that are retried.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 64)]
-    pub retry_on: Vec<u16>,
-    /// Status codes (300 to 599) that make a dead letter at once.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 64)]
-    pub never_on: Vec<u16>,
+fn instance(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> Option<InstanceInput> {
+    let mut reader = Reader::new(json::shape_of(value), path, errors);
+    let url = reader.required_text("url");
+    let id = reader.text("id");
+    let weight = reader.number("weight", 1, 1_000);
+
+    let id = match (id, &url) {
+        (Some(id), _) => {
+            id.parse::<InstanceId>().map_err(|error| reader.invalid("id", error.to_string())).ok()
+        }
+        (None, Some(url)) => default_id(url).map_err(|error| reader.invalid("url", error)).ok(),
+        (None, None) => None,
+    };
+    reader.finish();
+    Some(InstanceInput { id: Some(id?), url: url?.into_owned(), weight })
 }
 
-/// How instances are checked.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-pub struct HealthCheckInput {
-    /// `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default `http` when anything
-    /// else is given here.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
-    /// Path for `http`; default `/health`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 1024, pattern = "^/")]
-    pub path: Option<String>,
-    /// Seconds between checks, or between heartbeats; default 10.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 3600)]
-    pub interval_s: Option<u32>,
-    /// Seconds until a check counts as failed; default 2.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 60)]
-    pub timeout_s: Option<u32>,
-    /// Successful checks in a row before it is passing; default 2.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 100)]
-    pub healthy: Option<u8>,
-    /// Failed checks or missing heartbeats in a row before it is critical; default 3.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 100)]
-    pub unhealthy: Option<u8>,
-    /// Seconds after which an instance that stays critical is removed; never if left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 2_592_000)]
-    pub deregister_after_s: Option<u32>,
-    /// Headers of `http` checks; those of deliveries when left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub headers: Option<BTreeMap<String, String>>,
+/// The id of an instance without one.
+pub(super) fn default_id(url: &str) -> Result<InstanceId, String> {
+    let parsed: TargetUrl = url.parse().map_err(|error: UrlError| error.to_string())?;
+    parsed.instance_id().map_err(|error| error.to_string())
 }
 
-/// How a service takes part in transactions.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-#[schema(example = json!({"path": "/transactions"}))]
-pub struct TransactionsInput {
-    /// Appended to the instance's URL; `/prepare`, `/commit`, `/abort` and `/status` follow it. Default `/transactions`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 1024, pattern = "^/")]
-    pub path: Option<String>,
+fn delivery(reader: &mut Reader<'_, '_, '_>) -> DeliveryInput {
+    let mode = mode(reader);
+    reject_unsupported(reader, &["exchange", "routing_key"]);
+
+    DeliveryInput {
+        mode,
+        idempotency_key: reader.parsed("idempotency_key"),
+        body: reader.parsed("body"),
+        ordering: reader.parsed("ordering"),
+        path: reader.string("path"),
+        timeout_ms: reader.number("timeout_ms", 100, MAX_ATTEMPT_TIMEOUT_MS),
+        max_concurrency: reader.number("max_concurrency", 1, 200),
+        headers: reader.pairs("headers").map(Headers),
+        max_age_s: reader.number("max_age_s", 1, 31_536_000),
+        rate_per_second: reader.number("rate_per_second", 1, DeliverySettings::MAX_PER_SECOND),
+    }
 }
 
-/// Settings of the service's circuit breaker.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-#[schema(example = json!({"failure_threshold": 3, "slow_ms": 2000}))]
-pub struct BreakerInput {
-    /// How long the breaker first stays open, in seconds; default 60.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 3_600)]
-    pub reset_timeout_s: Option<u32>,
-    /// Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
-    /// each message.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 1_000)]
-    pub failure_threshold: Option<u32>,
-    /// Window over which rates are measured, in seconds; default 30.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 10, maximum = 600)]
-    pub window_s: Option<u32>,
-    /// Minimum number of calls in the window before rates count; default 20.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 10_000)]
-    pub min_calls: Option<u32>,
-    /// Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
-    /// A 500, a timeout or a 429 does not count as failed here.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 0.001, maximum = 1)]
-    pub failure_rate: Option<f64>,
-    /// A call that takes longer than this is slow, in milliseconds. By default, no call is slow.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 300_000)]
-    pub slow_ms: Option<u32>,
-    /// Share of slow calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 0.001, maximum = 1)]
-    pub slow_rate: Option<f64>,
-    /// Probes that must succeed before the breaker closes; default 2.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 100)]
-    pub success_threshold: Option<u32>,
-    /// The longest time the breaker stays open, in seconds, not less than `reset_timeout_s`; default 900.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 86_400)]
-    pub max_open_s: Option<u32>,
+fn mode(reader: &mut Reader<'_, '_, '_>) -> Option<DeliveryMode> {
+    let text = reader.text("mode")?;
+    let report = |error: UnknownWord| match &*text {
+        "topic" => reader.invalid("mode", format!("{error}: `PUT /topics/{{name}}` creates a topic")),
+        "amqp" => reader.unsupported_value("mode"),
+        _ => reader.invalid("mode", error.to_string()),
+    };
+    text.parse::<DeliveryMode>().map_err(report).ok()
 }
 
-/// The next signing secret.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-#[schema(example = json!({}))]
-pub struct SecretInput {
-    /// Base64 of 24 to 64 bytes, with or without `whsec_` before it; a random one if left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub signing_secret: Option<String>,
+fn retry(reader: &mut Reader<'_, '_, '_>) -> RetryInput {
+    RetryInput {
+        base_ms: reader.number("base_ms", 1, 3_600_000),
+        cap_ms: reader.number("cap_ms", 1, 86_400_000),
+        max_retries: reader.number("max_retries", 0, 100),
+        retry_on: reader.typed("retry_on", "an array of status codes").unwrap_or_default(),
+        never_on: reader.typed("never_on", "an array of status codes").unwrap_or_default(),
+    }
 }
 
-/// Whether an instance is under maintenance.
-#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
-#[schema(example = json!({"maintenance": true}))]
-pub struct MaintenanceInput {
-    /// True: no deliveries, whatever the checks say.
-    pub maintenance: bool,
+fn health_check(reader: &mut Reader<'_, '_, '_>) -> HealthCheckInput {
+    // Left out, an unknown kind would mean `http`, whose rules could add false errors.
+    let kind = reader.text("kind").map(|text| {
+        text.parse::<HealthCheckKind>().unwrap_or_else(|error| {
+            reader.invalid("kind", error.to_string());
+            HealthCheckKind::None
+        })
+    });
+
+    HealthCheckInput {
+        kind,
+        interval_s: reader.number("interval_s", 1, 3_600),
+        path: reader.string("path"),
+        timeout_s: reader.number("timeout_s", 1, 60),
+        healthy: reader.number("healthy", 1, 100),
+        unhealthy: reader.number("unhealthy", 1, 100),
+        deregister_after_s: reader.number("deregister_after_s", 1, 2_592_000),
+        headers: reader.pairs("headers").map(Headers),
+    }
+}
+
+/// Reports fields that belong to a later version.
+fn reject_unsupported(reader: &mut Reader<'_, '_, '_>, names: &[&str]) {
+    for name in names {
+        if reader.value(name).is_some() {
+            reader.unsupported_value(name);
+        }
+    }
 }

@@ -70,7 +70,7 @@ impl Filter {
     tag = "services",
     params(
         ("tag" = Option<String>, Query, description = "With this tag."),
-        ("status" = Option<String>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
+        ("status" = Option<ServiceStatus>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
         ConsistencyParam,
@@ -213,7 +213,7 @@ pub(super) async fn health(
     tag = "services",
     params(
         ("tag" = Option<String>, Query, description = "With this tag."),
-        ("status" = Option<String>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
+        ("status" = Option<ServiceStatus>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
         ("limit" = Option<u32>, Query, description = "1 to 1,000; default 100.", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page."),
         ConsistencyParam,

@@ -25,10 +25,6 @@ pub(super) use health_view::ServiceStatus;
 pub use health_view::{
     HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,
 };
-pub use input::{
-    DeliveryInput, HealthCheckInput, InstanceInput, MaintenanceInput, RegistrationInput, RetryInput,
-    SecretInput, TransactionsInput,
-};
 pub(super) use list::Filter as ServiceFilter;
 pub(super) use secret::generate_secret;
 pub use view::{

@@ -7,10 +7,10 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use hub_core::control::{Formats, ServiceChange};
+use hub_types::service::MaintenanceInput;
 
 use super::change::{authorized_service, if_match_only, instance_id, set_change_headers};
 use super::command::ServiceRequest;
-use super::input::MaintenanceInput;
 use super::view::ServiceView;
 use crate::extract::{Params, if_match, read_body};
 use crate::hub::Hub;
@@ -137,7 +137,7 @@ pub(super) async fn maintenance(
     params.finish()?;
     let expected = if_match(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
-    let maintenance = read_maintenance(&body.bytes)?;
+    let MaintenanceInput { maintenance } = read_maintenance(&body.bytes)?;
     let instance = instance_id(&id)?;
     let wanted = ServiceChange::SetMaintenance { instance, maintenance };
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
@@ -146,12 +146,12 @@ pub(super) async fn maintenance(
     service_response(&hub, &change, changed)
 }
 
-fn read_maintenance(body: &[u8]) -> Result<bool, Problem> {
+fn read_maintenance(body: &[u8]) -> Result<MaintenanceInput, Problem> {
     json::read_valid(body, |reader| {
         let maintenance: Option<bool> = reader.typed("maintenance", "true or false");
         if maintenance.is_none() && reader.has_no_errors() {
             reader.invalid("maintenance", "is required");
         }
-        maintenance.unwrap_or_default()
+        MaintenanceInput { maintenance: maintenance.unwrap_or_default() }
     })
 }

@@ -13,10 +13,10 @@ use hub_core::control::{Refusal, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::parse;
+use hub_types::service::SecretInput;
 
 use super::change::{authorized_service, set_change_headers};
 use super::command::ServiceRequest;
-use super::input::SecretInput;
 use super::view::SecretView;
 use crate::extract::{Params, if_match, is_json, read_optional_body, reject_untyped_body};
 use crate::hub::Hub;
@@ -34,15 +34,15 @@ const MAX_BODY_BYTES: usize = 1 << 10;
 pub(crate) fn generate_secret(hub: &Hub) -> Arc<str> {
     let mut key = [0; 32];
     hub.ids.fill_secret(&mut key);
-    encode(&key)
+    encode(&key).into()
 }
 
-fn encode(key: &[u8]) -> Arc<str> {
-    format!("{PREFIX}{}", STANDARD.encode(key)).into()
+fn encode(key: &[u8]) -> String {
+    format!("{PREFIX}{}", STANDARD.encode(key))
 }
 
 /// Reads the field `signing_secret`. Prefix and padding are optional, and the result has both.
-pub(super) fn read_signing_secret(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
+pub(super) fn read_signing_secret(reader: &mut Reader<'_, '_, '_>) -> Option<String> {
     let text = reader.text("signing_secret")?;
     let text = parse::value(&text);
     // `base64` and `openssl` wrap long lines.
@@ -89,7 +89,10 @@ pub(super) async fn rotate_secret(
     let expected = if_match(&change.headers)?;
     let own_secret = if is_json(&change.headers) {
         let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-        json::read_valid(&body.bytes, read_signing_secret)?
+        let input = json::read_valid(&body.bytes, |reader| SecretInput {
+            signing_secret: read_signing_secret(reader),
+        })?;
+        input.signing_secret.map(Arc::<str>::from)
     } else {
         // Clients of version 0.2 may send `{}` with any type.
         reject_untyped_body(&hub, &change.headers, body).await?;

@@ -110,7 +110,7 @@ impl From<&Instance> for InstanceView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeliveryView {
     /// `push`, `pull`, or `topic` for a topic.
-    #[schema(value_type = String)]
+    #[schema(value_type = crate::enums::ServiceMode)]
     pub mode: &'static str,
     /// Appended to the instance's URL.
     pub path: String,
@@ -128,13 +128,13 @@ pub struct DeliveryView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_per_second: Option<u32>,
     /// How the `Idempotency-Key` header is written: `bare` or `quoted`.
-    #[schema(value_type = String)]
+    #[schema(value_type = crate::enums::KeyForm)]
     pub idempotency_key: &'static str,
     /// What the body of a pushed message holds: `envelope` or `content`.
-    #[schema(value_type = String, required = false)]
+    #[schema(value_type = crate::enums::BodyFormat, required = false)]
     pub body: &'static str,
     /// What a dead letter does to its ordering key: `skip_dead_letters` or `strict`.
-    #[schema(value_type = String, required = false)]
+    #[schema(value_type = crate::enums::KeyOrdering, required = false)]
     pub ordering: &'static str,
 }
 
@@ -158,7 +158,7 @@ pub struct RetryView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HealthCheckView {
     /// `http`, `tcp`, `ttl` or `none`.
-    #[schema(value_type = String)]
+    #[schema(value_type = crate::enums::HealthCheckKind)]
     pub kind: &'static str,
     /// Path for `http`.
     pub path: String,
@@ -395,7 +395,7 @@ pub struct TestView {
     /// The test message.
     pub message_id: String,
     /// Its state when the wait ended.
-    #[schema(example = "delivered")]
+    #[schema(value_type = crate::enums::MessageStatus)]
     pub status: String,
     /// The attempt; absent if there was none, because deliveries are paused or no instance can get them.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -124,9 +124,9 @@ impl WatchSource for ServiceWatchSource {
         ("index" = Option<u64>, Query, description = "The `index` of the previous answer."),
         ("wait" = Option<u32>, Query, description = "Longest wait in seconds, 0 to 60; default 30. Ignored for a stream.", minimum = 0, maximum = 60),
         ("tag" = Option<String>, Query, description = "With this tag."),
-        ("status" = Option<String>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
+        ("status" = Option<ServiceStatus>, Query, description = "`passing`, `warning`, `critical` or `maintenance`."),
         ("changes" = Option<bool>, Query, description = "For a stream: send only what has changed after the first list."),
-        ("consistency" = Option<String>, Query, description = "`stale`: this node's own state, which may lag; default `linearizable`. Only for an immediate answer."),
+        ("consistency" = Option<crate::enums::Consistency>, Query, description = "`stale`: this node's own state, which may lag; default `linearizable`. Only for an immediate answer."),
         ("Last-Event-ID" = Option<u64>, Header, description = "Instead of `index`, for a stream."),
     ),
     responses((status = 200, description = "All matching services.", content(

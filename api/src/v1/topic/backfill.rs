@@ -9,7 +9,7 @@ use hub_core::job::MAX_PER_SECOND;
 use hub_core::port::SubscriptionId;
 use hub_core::time::Timestamp;
 use hub_core::topic::{BackfillPhase, BackfillRequest, Subscription};
-use hub_types::topic::{BackfillPreview, BackfillView};
+use hub_types::topic::{BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput};
 
 use crate::hub::Hub;
 use crate::json::Reader;
@@ -23,42 +23,46 @@ const DEFAULT_RATE: u32 = 1_000;
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 /// What a request with `since` asks for.
-pub(super) struct BackfillInput {
+pub(super) struct RequestedBackfill {
     pub(super) request: BackfillRequest,
     pub(super) is_dry_run: bool,
 }
 
-impl BackfillInput {
-    /// `None` if the body has no valid `since`.
-    pub(super) fn parse(
-        reader: &mut Reader<'_, '_, '_>,
-        change: &ChangeRequest,
-        now: Timestamp,
-    ) -> Option<Self> {
-        let since = reader.text("since").map(|text| text.parse::<Timestamp>());
-        let rate = reader.number("rate_per_second", 1, MAX_PER_SECOND.into());
-        let is_dry_run = reader.typed("dry_run", "true or false").unwrap_or(false);
-
-        let problem = match since {
-            Some(Ok(since)) if since <= now.plus(MAX_CLOCK_SKEW) => {
-                let per_second = rate.and_then(|rate| rate.try_into().ok()).unwrap_or(DEFAULT_RATE);
-                let request = BackfillRequest {
-                    since,
-                    per_second,
-                    by: change.actor(),
-                    reason: change.comment(),
-                    at: now,
-                };
-                return Some(Self { request, is_dry_run });
-            }
-            Some(Ok(_)) => "is in the future: leave it out to get the publications from now on",
-            Some(Err(_)) => "must be a time such as 2026-11-23T08:55:00Z",
-            None if rate.is_some() || is_dry_run => "is required with `rate_per_second` and `dry_run`",
-            None => return None,
+impl RequestedBackfill {
+    /// `None` if the body has no `since`.
+    pub(super) fn new(input: &SubscribeInput, change: &ChangeRequest, now: Timestamp) -> Option<Self> {
+        let request = BackfillRequest {
+            since: input.since?,
+            per_second: input.rate_per_second.unwrap_or(DEFAULT_RATE),
+            by: change.actor(),
+            reason: change.comment(),
+            at: now,
         };
-        reader.invalid("since", problem);
-        None
+        Some(Self { request, is_dry_run: input.dry_run == Some(true) })
     }
+}
+
+/// Reads the fields that a body has besides its `subscription`.
+pub(super) fn read(
+    reader: &mut Reader<'_, '_, '_>,
+    subscription: SubscriptionInput,
+    now: Timestamp,
+) -> SubscribeInput {
+    let since = reader.text("since").map(|text| text.parse::<Timestamp>().ok());
+    let rate_per_second = reader.number("rate_per_second", 1, MAX_PER_SECOND);
+    let dry_run = reader.typed("dry_run", "true or false");
+
+    match since {
+        Some(Some(since)) if since > now.plus(MAX_CLOCK_SKEW) => {
+            reader.invalid("since", "is in the future: leave it out to get the publications from now on");
+        }
+        Some(None) => reader.invalid("since", "must be a time such as 2026-11-23T08:55:00Z"),
+        None if rate_per_second.is_some() || dry_run == Some(true) => {
+            reader.invalid("since", "is required with `rate_per_second` and `dry_run`");
+        }
+        _ => {}
+    }
+    SubscribeInput { subscription, since: since.flatten(), rate_per_second, dry_run }
 }
 
 /// Counts the publications that the subscriber would get.

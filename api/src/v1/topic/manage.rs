@@ -62,7 +62,8 @@ pub(super) async fn create(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
-    let label = json::read_valid(&body.bytes, |reader| reader.text("label").map(Arc::from))?;
+    let TopicInput { label } =
+        json::read_valid(&body.bytes, |reader| TopicInput { label: reader.string("label") })?;
     if !force {
         name_use::check_new_topic(&hub, &topic).await?;
     }
@@ -70,7 +71,7 @@ pub(super) async fn create(
     // The check cannot see the messages that are still on their way to the store.
     let publications_only = !force && hub.view.with(|state| state.formats >= Formats::V0_4);
     let registration = Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub));
-    let registration = Registration { label, publications_only, ..registration };
+    let registration = Registration { label: label.map(Arc::from), publications_only, ..registration };
     let changed =
         propose(&hub, &change, "topic.create", name, Command::Register(Box::new(registration))).await?;
     let index = changed.index;

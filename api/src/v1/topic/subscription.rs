@@ -1,6 +1,5 @@
 //! Subscribing a service to a topic, and ending that.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::Json;
@@ -15,9 +14,9 @@ use hub_core::port::SubscriptionId;
 use hub_core::registry::check_subscription;
 use hub_core::time::Timestamp;
 use hub_core::topic::Subscription;
-use hub_types::topic::{SubscribeInput, SubscriptionView};
+use hub_types::topic::{SubscribeInput, SubscriptionInput, SubscriptionView};
 
-use super::backfill::{self, BackfillInput};
+use super::backfill::{self, RequestedBackfill};
 use super::read::subscription_view;
 use super::{MAX_BODY_BYTES, propose, topic_name};
 use crate::extract::{Params, read_optional_body, reject_preconditions, service_name};
@@ -98,7 +97,7 @@ async fn subscribe_since(
     change: &ChangeRequest,
     id: SubscriptionId,
     subscription: Arc<Subscription>,
-    BackfillInput { request, is_dry_run }: BackfillInput,
+    RequestedBackfill { request, is_dry_run }: RequestedBackfill,
     mut view: SubscriptionView,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&[Scope::TopicsManage, Scope::ClusterAdmin])?;
@@ -190,18 +189,24 @@ fn parse(
     body: &[u8],
     change: &ChangeRequest,
     now: Timestamp,
-) -> Result<(Subscription, Option<BackfillInput>), Problem> {
-    let shared = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(Arc::from).collect();
-    let (subscription, backfill) = json::read_valid(body, |reader| {
-        let message_types = shared(reader.texts("message_types", MAX_ITEMS).unwrap_or_default());
-        let lists = reader.text_lists("metadata", MAX_ITEMS).into_iter().flatten();
-        let subscription = Subscription {
-            message_types,
-            label: reader.text("label").map(Arc::from),
-            metadata: lists.map(|(name, values)| (name.into(), shared(values))).collect(),
+) -> Result<(Subscription, Option<RequestedBackfill>), Problem> {
+    let input = json::read_valid(body, |reader| {
+        let subscription = SubscriptionInput {
+            message_types: reader.texts("message_types", MAX_ITEMS).unwrap_or_default(),
+            metadata: reader.text_lists("metadata", MAX_ITEMS).unwrap_or_default(),
+            label: reader.string("label"),
         };
-        (subscription, BackfillInput::parse(reader, change, now))
+        backfill::read(reader, subscription, now)
     })?;
+    let backfill = RequestedBackfill::new(&input, change, now);
+
+    let SubscriptionInput { message_types, metadata, label } = input.subscription;
+    let shared = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
+    let subscription = Subscription {
+        message_types: shared(message_types),
+        metadata: metadata.into_iter().map(|(name, values)| (name.into(), shared(values))).collect(),
+        label: label.map(Arc::from),
+    };
 
     let errors = check_subscription(&subscription);
     if errors.is_empty() { Ok((subscription, backfill)) } else { Err(Problem::fields(errors)) }

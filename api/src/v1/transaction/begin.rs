@@ -19,10 +19,11 @@ use hub_core::transaction::{
 
 use super::decide::{await_commit, propose};
 use super::input::TransactionInput;
-use super::parse::{self, TransactionRequest, admit_messages, check_participants};
+use super::parse::{self, admit_messages, check_participants};
 use super::view::{BegunView, DecidedView};
 use crate::extract::{Params, Trace, idempotency_key, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
+use crate::json;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
@@ -41,7 +42,7 @@ use crate::v1::transaction_lookup::{FoundTransaction, SCOPES};
     operation_id = "beginTransaction",
     tag = "transactions",
     params(
-        ("mode" = Option<String>, Query, description = "`one_shot`: no one else can join; the transaction commits if all participants can."),
+        ("mode" = Option<crate::enums::TransactionMode>, Query, description = "`one_shot`: no one else can join; the transaction commits if all participants can."),
         ("allow_unregistered" = Option<bool>, Query, description = "Accept messages for unregistered targets."),
         ("Hub-Correlation-Id" = Option<String>, Header, description = "Percent-encoded. Becomes `metadata.correlation_id` of each message that has none."),
         ("Idempotency-Key" = Option<String>, Header, description = "Up to 255 characters, quoted or not."),
@@ -81,8 +82,7 @@ pub(super) async fn begin(
 
     // Check the participants and the messages, and collect all errors.
     let deadline = hub.deadline();
-    let mut errors = Vec::new();
-    let request = parse::transaction(&body.bytes, &mut errors)?;
+    let (request, mut errors) = json::read_fields(&body.bytes, parse::transaction)?;
     check_participants(&hub, &change.caller, &request.participants, deadline, &mut errors).await?;
     let admission = Admission {
         waits: false,
@@ -189,14 +189,14 @@ async fn begin_once(hub: &Hub, begin: Begin, deadline: Instant) -> Result<(Found
     Ok((found, is_repeat))
 }
 
-fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionRequest<'_>) -> Begin {
+fn begin_command(hub: &Hub, change: &ChangeRequest, request: TransactionInput<'_>) -> Begin {
     let timeout = u32::try_from(hub.options.get().transaction_timeout.as_secs()).unwrap_or(u32::MAX);
     Begin {
         owner: change.caller.0.subject.as_str().into(),
         key: None,
         participants: request.participants.into_iter().map(|(_, who)| who).collect(),
-        timeout_s: request.timeout_s.unwrap_or(timeout),
-        metadata: request.metadata,
+        timeout_s: request.timeout_seconds.unwrap_or(timeout),
+        metadata: request.metadata.map(|json| json.get().into()),
         requested_phase: None,
         limit: hub.options.get().max_transactions,
     }

@@ -1,109 +1,116 @@
-//! Request bodies about transactions, as the OpenAPI document describes them. `parse` reads the fields one by one, so that
-//! every mistake is reported.
+//! The bodies of requests about transactions, as `parse` reads them. Messages stay JSON text until they are admitted.
 
+use std::sync::Arc;
+
+use hub_core::id::{BranchId, ServiceName};
 use hub_core::message::MessageInput;
+use hub_core::transaction::Participant;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+/// Participants, each with its index in the body.
+pub(super) type IndexedParticipants = Vec<(usize, Participant)>;
+
 /// A transaction to begin. Participants and messages may also join later.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(ToSchema)]
 #[schema(example = json!({
     "participants": [{"service": "demo", "timeout_ms": 2000}],
     "timeout_seconds": 30
 }))]
-pub struct TransactionInput {
+pub(super) struct TransactionInput<'a> {
     /// The participants; at most 100.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 100)]
-    pub participants: Vec<ParticipantOrNameInput>,
+    #[schema(value_type = Vec<ParticipantOrNameInput>, required = false, max_items = 100)]
+    pub(super) participants: IndexedParticipants,
     /// Messages that travel only if it commits, as for `POST /messages`; at most 1,000. The whole request has at
     /// most 4 MiB.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, max_items = 1000)]
-    pub messages: Vec<MessageInput>,
+    #[schema(value_type = Vec<MessageInput>, required = false, max_items = 1000)]
+    pub(super) messages: Vec<&'a str>,
     /// How long the transaction may stay active before it is rolled back; default `TRANSACTION_TIMEOUT` (60).
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 86_400)]
-    pub timeout_seconds: Option<u32>,
+    pub(super) timeout_seconds: Option<u32>,
     /// All participants are told it; at most 4 KiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
-    pub metadata: Option<Value>,
+    pub(super) metadata: Option<Box<RawValue>>,
 }
 
 /// A participant, or only the name of its service.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 #[schema(example = json!({"service": "demo"}))]
-pub enum ParticipantOrNameInput {
+pub(super) enum ParticipantOrNameInput {
     /// A participant, and how to call it.
     Participant(ParticipantInput),
     /// The same as `{"service": NAME}`.
-    Name(String),
+    #[schema(value_type = String)]
+    Name(ServiceName),
 }
 
 /// A participant, and how to call it.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(Serialize, ToSchema)]
 #[schema(example = json!({"service": "demo"}))]
-pub struct ParticipantInput {
+pub(super) struct ParticipantInput {
     /// Id of its branch, unique within the transaction; default: the service's name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    pub id: Option<String>,
+    #[schema(value_type = Option<String>, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
+    pub(super) id: Option<BranchId>,
     /// A registered service. It may move or restart during the transaction.
-    #[schema(min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
-    pub service: String,
+    #[schema(value_type = String, min_length = 1, max_length = 100, pattern = "^[a-z0-9][a-z0-9._-]*$")]
+    pub(super) service: ServiceName,
     /// Overrides the path that the service registered.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 1024, pattern = "^/")]
-    pub path: Option<String>,
+    pub(super) path: Option<String>,
     /// Timeout of one call, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 100, maximum = 60_000)]
-    pub timeout_ms: Option<u32>,
+    pub(super) timeout_ms: Option<u32>,
     /// Whether it only reads. It then gets no further calls after its vote; default false.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub read_only: Option<bool>,
+    pub(super) read_only: Option<bool>,
     /// Only this participant is told it, as `own_metadata`; at most 16 KiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
-    pub metadata: Option<Value>,
+    pub(super) metadata: Option<Box<RawValue>>,
+}
+
+impl From<ParticipantOrNameInput> for Participant {
+    fn from(input: ParticipantOrNameInput) -> Self {
+        match input {
+            ParticipantOrNameInput::Name(service) => {
+                let id = BranchId::from(&service);
+                Self { id, service, path: None, timeout_ms: None, read_only: false, metadata: None }
+            }
+            ParticipantOrNameInput::Participant(input) => Self {
+                id: input.id.unwrap_or_else(|| BranchId::from(&input.service)),
+                service: input.service,
+                path: input.path.map(Arc::from),
+                timeout_ms: input.timeout_ms,
+                read_only: input.read_only == Some(true),
+                metadata: input.metadata.map(|json| json.get().into()),
+            },
+        }
+    }
 }
 
 /// Participants that join a transaction.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(ToSchema)]
 #[schema(example = json!({"participants": [{"service": "demo"}]}))]
-pub struct EnlistInput {
+pub(super) struct EnlistInput {
     /// The participants; at most 100 take part in one transaction.
-    #[schema(min_items = 1, max_items = 100)]
-    pub participants: Vec<ParticipantOrNameInput>,
+    #[schema(value_type = Vec<ParticipantOrNameInput>, min_items = 1, max_items = 100)]
+    pub(super) participants: IndexedParticipants,
 }
 
 /// Messages that join a transaction.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(ToSchema)]
 #[schema(example = json!({"messages": [{"target_service": "demo", "message_type": "greeting", "content": {"text": "hello"}}]}))]
-pub struct AttachInput {
+pub(super) struct AttachInput<'a> {
     /// As for `POST /messages`; at most 1,000 belong to one transaction. The whole request has at most 4 MiB.
-    #[schema(min_items = 1, max_items = 1000)]
-    pub messages: Vec<MessageInput>,
+    #[schema(value_type = Vec<MessageInput>, min_items = 1, max_items = 1000)]
+    pub(super) messages: Vec<&'a str>,
 }
 
 /// More time for a transaction.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(ToSchema)]
 #[schema(example = json!({"timeout_seconds": 120}))]
-pub struct RenewInput {
+pub(super) struct RenewInput {
     /// The new timeout, from now on; default: the same as before.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 86_400)]
-    pub timeout_seconds: Option<u32>,
-}
-
-/// How a branch was resolved by hand.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
-#[schema(example = json!({"note": "booked the refund in the ledger, ticket 4711"}))]
-pub struct ResolveInput {
-    /// A note for the audit log, 1 to 200 bytes.
-    #[schema(min_length = 1, max_length = 200)]
-    pub note: String,
+    pub(super) timeout_seconds: Option<u32>,
 }

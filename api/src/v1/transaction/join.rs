@@ -49,8 +49,8 @@ pub(super) async fn read<T>(
     hub: &Arc<Hub>,
     change: &ChangeRequest,
     body: Body,
-    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> Option<T>,
-) -> Result<(Option<T>, Vec<FieldError>), Problem> {
+    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> T,
+) -> Result<(T, Vec<FieldError>), Problem> {
     read_limited(MAX_BODY, hub, change, body, read).await
 }
 
@@ -59,8 +59,8 @@ async fn read_limited<T>(
     hub: &Arc<Hub>,
     change: &ChangeRequest,
     body: Body,
-    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> Option<T>,
-) -> Result<(Option<T>, Vec<FieldError>), Problem> {
+    read: impl FnOnce(&mut Reader<'_, '_, '_>) -> T,
+) -> Result<(T, Vec<FieldError>), Problem> {
     let body = read_body(hub, &change.headers, body, limit, false).await?;
     json::read_fields(&body.bytes, read)
 }
@@ -103,15 +103,8 @@ pub(super) async fn enlist(
     body: Body,
 ) -> Result<Response, Problem> {
     let id = path_transaction(&change, &id, params)?;
-    let (request, mut errors) = read_limited(MAX_PARTICIPANTS_BODY, &hub, &change, body, |reader| {
-        let given = parse::participants(reader).unwrap_or_default();
-        if given.is_empty() && reader.has_no_errors() {
-            reader.invalid("participants", "must name at least one");
-        }
-        Some(given)
-    })
-    .await?;
-    let request = request.unwrap_or_default();
+    let (EnlistInput { participants: request }, mut errors) =
+        read_limited(MAX_PARTICIPANTS_BODY, &hub, &change, body, parse::enlist).await?;
     let deadline = hub.deadline();
     let found = find(&hub, id, Consistency::Stale, deadline).await?;
     may_enlist(&change.caller, &found.transaction, request.iter().map(|(_, who)| who))?;
@@ -182,13 +175,7 @@ pub(super) async fn attach(
     let id = path_transaction(&change, &id, params)?;
     let key = idempotency_key(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, hub.options.get().max_atomic_bytes, false).await?;
-    let mut errors = Vec::new();
-    let mut reader = json::read_object(&body.bytes, &mut errors)?;
-    let texts = parse::messages(&mut reader).unwrap_or_default();
-    if texts.is_empty() && reader.has_no_errors() {
-        reader.invalid("messages", "must hold at least one");
-    }
-    reader.finish();
+    let (AttachInput { messages: texts }, mut errors) = json::read_fields(&body.bytes, parse::attach)?;
 
     // Check the transaction and the messages.
     let deadline = hub.deadline();
@@ -251,7 +238,7 @@ pub(super) async fn renew(
         None
     } else {
         let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
-        json::read_valid(body.or_empty_object(), parse::timeout)?
+        json::read_valid(body.or_empty_object(), parse::renew)?.timeout_seconds
     };
     let command = TransactionCommand::Renew { id, timeout_s };
     let found = propose_as_owner(&hub, &change, id, "transaction.renew", command).await?;

@@ -112,7 +112,7 @@ fn needs_operator(transaction: &Transaction, state: &control::State, term: u64) 
     operation_id = "listTransactions",
     tag = "transactions",
     params(
-        ("status" = Option<String>, Query, description = "In this state: `active`, `preparing`, `prepared`, `committing`, `committed`, `aborting` or `aborted`. `pending`: all that have not ended."),
+        ("status" = Option<crate::enums::TransactionStatusFilter>, Query, description = "In this state: `active`, `preparing`, `prepared`, `committing`, `committed`, `aborting` or `aborted`. `pending`: all that have not ended."),
         ("older_than" = Option<u32>, Query, description = "Begun at least this many seconds ago."),
         ("participant" = Option<String>, Query, description = "This service takes part."),
         ("stuck" = Option<bool>, Query, description = "Only those that need a person: a branch did not follow the decision."),

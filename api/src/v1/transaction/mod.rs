@@ -16,10 +16,6 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub use input::{
-    AttachInput, EnlistInput, ParticipantInput, ParticipantOrNameInput, RenewInput, ResolveInput,
-    TransactionInput,
-};
 pub use view::{
     AttachedView, BegunView, BranchView, DecidedView, OutcomeView, PauseView, PausedView, Phase2,
     PreparedView, SplitView, StepView, TransactionItem, TransactionPage, TransactionView,

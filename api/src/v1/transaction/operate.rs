@@ -13,9 +13,9 @@ use hub_core::error::code;
 use hub_core::id::BranchId;
 use hub_core::port::Consistency;
 use hub_core::transaction::{BranchEnd, MAX_TEXT_BYTES, Pause, Refused, Transaction};
+use hub_types::resolve::ResolveInput;
 
 use super::decide::propose;
-use super::input::ResolveInput;
 use super::join::read;
 use super::view::{BranchView, PausedView};
 use crate::extract::{Params, reject_preconditions, transaction_id};
@@ -54,8 +54,13 @@ pub(super) async fn resolve(
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let id = transaction_id(&id)?;
-    let (note, errors) = read(&hub, &change, body, read_note).await?;
-    let Some(note) = note.filter(|_| errors.is_empty()) else { return Err(Problem::fields(errors)) };
+    let (input, errors) =
+        read(&hub, &change, body, |reader| ResolveInput { note: read_note(reader) }).await?;
+    if !errors.is_empty() {
+        return Err(Problem::fields(errors));
+    }
+
+    let note = Arc::<str>::from(input.note);
     change.reason = Some(Arc::clone(&note));
     let branch: BranchId =
         branch.parse().map_err(|_| Problem::new(code::NO_BRANCH, "no branch can have this id"))?;
@@ -113,12 +118,12 @@ fn is_resolved(
 }
 
 /// Reads what an operator has done by hand.
-pub(crate) fn read_note(reader: &mut Reader<'_, '_, '_>) -> Option<Arc<str>> {
-    let note = reader.required_text("note")?;
+pub(crate) fn read_note(reader: &mut Reader<'_, '_, '_>) -> String {
+    let Some(note) = reader.required_text("note") else { return String::new() };
     if note.trim().is_empty() || note.len() > MAX_TEXT_BYTES || note.chars().any(char::is_control) {
         reader.invalid("note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters"));
     }
-    Some(note.into())
+    note.into_owned()
 }
 
 /// Pause all transactions

@@ -1,6 +1,5 @@
 //! Parses request bodies about transactions. Collects every mistake.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use hub_core::access::Scope;
@@ -16,6 +15,10 @@ use hub_core::transaction::{
 };
 use serde_json::value::RawValue;
 
+use super::input::{
+    AttachInput, EnlistInput, IndexedParticipants, ParticipantInput, ParticipantOrNameInput, RenewInput,
+    TransactionInput,
+};
 use crate::extract::Caller;
 use crate::hub::Hub;
 use crate::json::{self, Path, Reader};
@@ -26,32 +29,18 @@ use crate::v1::admission::Admission;
 /// Deepest nesting of metadata.
 const MAX_DEPTH: usize = 32;
 
-/// The content of a body about a transaction.
-#[derive(Debug, Default)]
-pub(super) struct TransactionRequest<'a> {
-    /// The participants, each with its index in the body.
-    pub(super) participants: Vec<(usize, Participant)>,
-    /// The texts of its messages.
-    pub(super) messages: Vec<&'a str>,
-    /// How long it may stay active.
-    pub(super) timeout_s: Option<u32>,
-    /// JSON text of an object.
-    pub(super) metadata: Option<Arc<str>>,
-}
-
-/// Reads `participants`.
-pub(super) fn participants(reader: &mut Reader<'_, '_, '_>) -> Option<Vec<(usize, Participant)>> {
+fn participants(reader: &mut Reader<'_, '_, '_>) -> IndexedParticipants {
     let mut index = 0;
-    reader.array("participants", MAX_BRANCHES, |value, path, errors| {
+    let participants = reader.array("participants", MAX_BRANCHES, |value, path, errors| {
         index += 1;
         let read = if value.get().starts_with('"') { participant_by_name } else { participant };
-        Some((index - 1, read(value, path, errors)?))
-    })
+        Some((index - 1, Participant::from(read(value, path, errors)?)))
+    });
+    participants.unwrap_or_default()
 }
 
-/// Reads `messages`.
-pub(super) fn messages<'a>(reader: &mut Reader<'a, '_, '_>) -> Option<Vec<&'a str>> {
-    reader.array("messages", MAX_MESSAGES, |value, _, _| Some(value.get()))
+fn messages<'a>(reader: &mut Reader<'a, '_, '_>) -> Vec<&'a str> {
+    reader.array("messages", MAX_MESSAGES, |value, _, _| Some(value.get())).unwrap_or_default()
 }
 
 /// Admits the `messages` of a body, and adds the errors in their fields to `errors`.
@@ -79,74 +68,84 @@ pub(super) async fn admit_messages(
     Ok(messages)
 }
 
-/// Reads `timeout_seconds`.
-pub(super) fn timeout(reader: &mut Reader<'_, '_, '_>) -> Option<u32> {
-    reader.number("timeout_seconds", 1, MAX_TIMEOUT_S.into()).and_then(|seconds| seconds.try_into().ok())
+fn timeout(reader: &mut Reader<'_, '_, '_>) -> Option<u32> {
+    reader.number("timeout_seconds", 1, MAX_TIMEOUT_S)
 }
 
-/// Reads a body, and adds its errors to `errors`.
-pub(super) fn transaction<'a>(
-    body: &'a [u8],
-    errors: &mut Vec<FieldError>,
-) -> Result<TransactionRequest<'a>, Problem> {
-    let mut reader = json::read_object(body, errors)?;
-    let request = TransactionRequest {
-        participants: participants(&mut reader).unwrap_or_default(),
-        messages: messages(&mut reader).unwrap_or_default(),
-        timeout_s: timeout(&mut reader),
-        metadata: metadata(&mut reader, MAX_METADATA_BYTES),
-    };
-    reader.finish();
-    Ok(request)
+pub(super) fn transaction<'a>(reader: &mut Reader<'a, '_, '_>) -> TransactionInput<'a> {
+    TransactionInput {
+        participants: participants(reader),
+        messages: messages(reader),
+        timeout_seconds: timeout(reader),
+        metadata: metadata(reader, MAX_METADATA_BYTES),
+    }
 }
 
-fn metadata(reader: &mut Reader<'_, '_, '_>, max_bytes: usize) -> Option<Arc<str>> {
-    let text = reader.value("metadata")?.get();
+pub(super) fn enlist(reader: &mut Reader<'_, '_, '_>) -> EnlistInput {
+    let participants = participants(reader);
+    if participants.is_empty() && reader.has_no_errors() {
+        reader.invalid("participants", "must name at least one");
+    }
+    EnlistInput { participants }
+}
+
+pub(super) fn attach<'a>(reader: &mut Reader<'a, '_, '_>) -> AttachInput<'a> {
+    let messages = messages(reader);
+    if messages.is_empty() && reader.has_no_errors() {
+        reader.invalid("messages", "must hold at least one");
+    }
+    AttachInput { messages }
+}
+
+pub(super) fn renew(reader: &mut Reader<'_, '_, '_>) -> RenewInput {
+    RenewInput { timeout_seconds: timeout(reader) }
+}
+
+fn metadata(reader: &mut Reader<'_, '_, '_>, max_bytes: usize) -> Option<Box<RawValue>> {
+    let value = reader.value("metadata")?;
+    let text = value.get();
     let is_object = scan(text, MAX_DEPTH).is_ok_and(|shape| shape.root == RootKind::Object);
     if !is_object || text.len() > max_bytes {
         reader.invalid("metadata", format!("must be an object of at most {max_bytes} bytes"));
     }
-    Some(text.into())
+    Some(value.to_owned())
 }
 
 fn participant_by_name(
     value: &RawValue,
     path: &Path<'_>,
     errors: &mut Vec<FieldError>,
-) -> Option<Participant> {
+) -> Option<ParticipantOrNameInput> {
     let service = serde_json::from_str::<String>(value.get())
         .map_err(|_| "must be the name of a service".to_owned())
         .and_then(|name| name.parse::<ServiceName>().map_err(|error| error.to_string()))
         .map_err(|detail| FieldError::invalid(path.pointer(), detail).add_to(errors))
         .ok()?;
-    let id = BranchId::from(&service);
-    Some(Participant { id, service, path: None, timeout_ms: None, read_only: false, metadata: None })
+    Some(ParticipantOrNameInput::Name(service))
 }
 
-fn participant(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> Option<Participant> {
+fn participant(
+    value: &RawValue,
+    path: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) -> Option<ParticipantOrNameInput> {
     let mut reader = Reader::new(json::shape_of(value), path, errors);
     let request = |error: NameError| error.to_string();
     let service = reader.required_text("service").map(|text| text.parse::<ServiceName>().map_err(request));
     let id = reader.text("id").map(|text| text.parse::<BranchId>().map_err(request));
-    let at = reader.text("path").map(Arc::<str>::from);
+    let at = reader.string("path");
     if at.as_deref().is_some_and(|path| !is_path(path)) {
         reader.invalid("path", "must start with '/' and be a plain path, without a query");
     }
-    let timeout = reader.number("timeout_ms", MIN_CALL_TIMEOUT_MS.into(), MAX_CALL_TIMEOUT_MS.into());
-    let read_only = reader.typed("read_only", "true or false").unwrap_or(false);
+    let timeout_ms = reader.number("timeout_ms", MIN_CALL_TIMEOUT_MS, MAX_CALL_TIMEOUT_MS);
+    let read_only = reader.typed("read_only", "true or false");
     let metadata = metadata(&mut reader, MAX_PARTICIPANT_METADATA_BYTES);
     let service = service.and_then(|name| name.map_err(|error| reader.invalid("service", error)).ok());
-    let id = id.map(|id| id.map_err(|error| reader.invalid("id", error)).ok());
+    let id = id.transpose().map_err(|error| reader.invalid("id", error)).ok();
     reader.finish();
-    let service = service?;
-    Some(Participant {
-        id: id.unwrap_or_else(|| Some(BranchId::from(&service)))?,
-        service,
-        path: at,
-        timeout_ms: timeout.and_then(|timeout| timeout.try_into().ok()),
-        read_only,
-        metadata,
-    })
+
+    let input = ParticipantInput { id: id?, service: service?, path: at, timeout_ms, read_only, metadata };
+    Some(ParticipantOrNameInput::Participant(input))
 }
 
 /// Reports every participant that cannot be called, or that needs a format that the cluster does not write yet. If this node

@@ -22,7 +22,7 @@ pub struct BegunView {
     #[schema(value_type = String, format = "uuid")]
     pub id: TransactionId,
     /// Its current state.
-    #[schema(value_type = String, example = "active")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// Rises when participants or messages join; also sent as `ETag`.
     pub version: u64,
@@ -71,7 +71,7 @@ pub struct PreparedView {
     /// Always true: if the transaction cannot commit, the answer is a problem.
     pub prepared: bool,
     /// Its current state.
-    #[schema(value_type = String, example = "prepared")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// Commit before this time, or the transaction is rolled back; null if it is already committed.
     #[schema(value_type = Option<String>, format = DateTime, required = true)]
@@ -109,7 +109,7 @@ pub struct SplitView {
     #[schema(value_type = String)]
     pub service: ServiceName,
     /// `heuristic`: it had decided otherwise on its own. `stuck`: its answers make no sense.
-    #[schema(value_type = String, example = "heuristic")]
+    #[schema(value_type = crate::enums::BranchState)]
     pub state: &'static str,
     /// In its words, or the class of its answer.
     #[schema(value_type = String, example = "it had rolled back")]
@@ -139,12 +139,12 @@ pub struct DecidedView {
     #[schema(value_type = String, format = "uuid")]
     pub id: TransactionId,
     /// `committed` or `aborted`, which is final.
-    #[schema(value_type = String, example = "committed")]
+    #[schema(value_type = crate::enums::TransactionOutcome)]
     pub outcome: Outcome,
     /// Whether participants and messages have followed the decision.
     pub phase2: Phase2,
     /// Its current state.
-    #[schema(value_type = String, example = "committed")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// Participants that did not follow the decision: settle the part of each by hand, then resolve it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -184,10 +184,10 @@ pub struct OutcomeView {
     #[schema(value_type = String, format = "uuid")]
     pub id: TransactionId,
     /// `committed` or `aborted`, which is final; null while there is no decision: wait, and ask again.
-    #[schema(value_type = Option<String>, required = true, example = "committed")]
+    #[schema(value_type = Option<crate::enums::TransactionOutcome>, required = true)]
     pub outcome: Option<Outcome>,
     /// Its current state.
-    #[schema(value_type = String, example = "committing")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// When it was decided.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -234,11 +234,11 @@ pub struct BranchView {
     #[schema(value_type = Option<Object>)]
     pub metadata: Option<Box<RawValue>>,
     /// `prepared`, `read_only` or `no`; null until the cluster has recorded the vote.
-    #[schema(value_type = Option<String>, required = true, example = "prepared")]
+    #[schema(value_type = Option<crate::enums::Vote>, required = true)]
     pub vote: Option<&'static str>,
     /// Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it,
     /// slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand).
-    #[schema(value_type = String, example = "done")]
+    #[schema(value_type = crate::enums::BranchState)]
     pub state: &'static str,
     /// Why it voted no, is stuck, or ended against the decision.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -285,7 +285,7 @@ pub struct StepView {
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// The state after this step.
-    #[schema(value_type = String, example = "preparing")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// The reason, if this step was the decision.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -346,10 +346,10 @@ pub struct TransactionView {
     #[schema(value_type = String)]
     pub owner: Arc<str>,
     /// Its current state.
-    #[schema(value_type = String, example = "committed")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// `committed` or `aborted`, which is final; null while there is no decision.
-    #[schema(value_type = Option<String>, required = true, example = "committed")]
+    #[schema(value_type = Option<crate::enums::TransactionOutcome>, required = true)]
     pub outcome: Option<Outcome>,
     /// Rises when participants or messages join; also sent as `ETag`.
     pub version: u64,
@@ -402,10 +402,10 @@ pub struct TransactionItem {
     #[schema(value_type = String)]
     pub owner: Arc<str>,
     /// Its current state.
-    #[schema(value_type = String, example = "committing")]
+    #[schema(value_type = crate::enums::TransactionStatus)]
     pub status: Status,
     /// `committed` or `aborted`, which is final; null while there is no decision.
-    #[schema(value_type = Option<String>, required = true, example = "committed")]
+    #[schema(value_type = Option<crate::enums::TransactionOutcome>, required = true)]
     pub outcome: Option<Outcome>,
     /// When it began.
     #[schema(value_type = String, format = DateTime)]

@@ -1,0 +1,149 @@
+//! The fields of the shared bodies that have a fixed set of values. Each set is a schema of the OpenAPI document.
+//!
+//! Requests hold these types. Responses hold text and name the type in `value_type`, because a newer node may add a value.
+
+use std::str::FromStr;
+
+use serde::Serialize;
+
+/// A text is none of the words of an enum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("must be {}", alternatives(.0))]
+pub struct UnknownWord(&'static [&'static str]);
+
+/// For example `"a", "b" or "c"`.
+fn alternatives(words: &[&str]) -> String {
+    let mut quoted: Vec<_> = words.iter().map(|word| format!("\"{word}\"")).collect();
+    let last = quoted.pop().unwrap_or_default();
+
+    if quoted.is_empty() { last } else { format!("{} or {last}", quoted.join(", ")) }
+}
+
+/// Declares enums, each variant with its word in JSON.
+macro_rules! enums {
+    ($($(#[doc = $doc:tt])+ $name:ident { $($variant:ident = $word:tt),+ $(,)? })+) => {$(
+        $(#[doc = $doc])+
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+        #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+        pub enum $name {
+            $(
+                #[doc = $word]
+                #[serde(rename = $word)]
+                $variant,
+            )+
+        }
+
+        impl $name {
+            /// The words of all variants.
+            pub const WORDS: &[&str] = &[$($word),+];
+
+            /// Its word in JSON.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $word,)+
+                }
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = UnknownWord;
+
+            fn from_str(text: &str) -> Result<Self, UnknownWord> {
+                match text {
+                    $($word => Ok(Self::$variant),)+
+                    _ => Err(UnknownWord(Self::WORDS)),
+                }
+            }
+        }
+    )+};
+}
+
+enums! {
+    /// The state of a message.
+    MessageStatus {
+        Held = "held", Pending = "pending", Delivering = "delivering", Retrying = "retrying",
+        Delivered = "delivered", Cancelled = "cancelled", Expired = "expired", DeadLetter = "dead_letter",
+        Discarded = "discarded",
+    }
+
+    /// How an attempt to deliver ended.
+    AttemptOutcome {
+        Delivered = "delivered", Failed = "failed", Rejected = "rejected", NotSent = "not_sent",
+        NoAnswer = "no_answer", HubFault = "hub_fault",
+    }
+
+    /// Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
+    /// `damaged`: the node's copy of the message is damaged.
+    ErrorClass {
+        NameNotFound = "name_not_found", Connect = "connect", ConnectTimeout = "connect_timeout", Tls = "tls",
+        Broken = "broken", Timeout = "timeout", Guarded = "guarded", Proxy = "proxy", Local = "local",
+        LeaseExpired = "lease_expired", RetryAfter = "retry_after", ReplyCut = "reply_cut",
+        Damaged = "damaged",
+    }
+
+    /// Why the hub gave up on a message.
+    DeadReason {
+        Gone = "gone", Rejected = "rejected", Exhausted = "exhausted", TooOld = "too_old",
+        NoTarget = "no_target", BacklogFull = "backlog_full",
+    }
+
+    /// What a message or a saga waits for.
+    WaitReason {
+        Answer = "answer", Transaction = "transaction", Sender = "sender", ClusterResume = "cluster_resume",
+        TransactionsResume = "transactions_resume", Registration = "registration",
+        ServiceResume = "service_resume", Instance = "instance", CircuitBreaker = "circuit_breaker",
+        RetryAfter = "retry_after", HubFault = "hub_fault", Schedule = "schedule", Retry = "retry",
+        Turn = "turn", Replay = "replay", Ack = "ack", Consumer = "consumer", OrderingKey = "ordering_key",
+        FanOut = "fan_out", Backfill = "backfill", Operator = "operator",
+    }
+
+    /// What delays a message beyond its own schedule.
+    HeldBackBy {
+        Pause = "pause", CircuitBreaker = "circuit_breaker", RetryAfter = "retry_after",
+        HubFault = "hub_fault",
+    }
+
+    /// What a job does with each message.
+    JobAction {
+        Replay = "replay", Discard = "discard", Cancel = "cancel", Resend = "resend", Erase = "erase",
+        Backfill = "backfill",
+    }
+
+    /// An operator's word on a stuck step.
+    SagaResolution { Done = "done", Failed = "failed" }
+
+    /// How a service gets its messages.
+    DeliveryMode { Push = "push", Pull = "pull" }
+
+    /// What a dead letter does to its ordering key.
+    KeyOrdering { SkipDeadLetters = "skip_dead_letters", Strict = "strict" }
+
+    /// What the body of a pushed message holds.
+    BodyFormat { Envelope = "envelope", Content = "content" }
+
+    /// How the `Idempotency-Key` header is written.
+    KeyForm { Bare = "bare", Quoted = "quoted" }
+
+    /// How instances are checked.
+    HealthCheckKind { Http = "http", Tcp = "tcp", Ttl = "ttl", None = "none" }
+
+    /// A group of nodes that replicate the same data.
+    Group { Control = "control", Messages = "messages" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_word_is_answered_with_those_that_are_valid() {
+        assert_eq!("pull".parse(), Ok(DeliveryMode::Pull));
+
+        let two = "Pull".parse::<DeliveryMode>().unwrap_err();
+        assert_eq!(two.to_string(), r#"must be "push" or "pull""#);
+
+        let four = "".parse::<HealthCheckKind>().unwrap_err();
+        assert_eq!(four.to_string(), r#"must be "http", "tcp", "ttl" or "none""#);
+    }
+}
