@@ -1,7 +1,8 @@
 //! The cookies that the console reads and sets. The session's own is set by the API.
 
-use axum::http::header::{COOKIE, HOST, ORIGIN};
+use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderValue};
+use hub_types::browser::{self, Initiator};
 
 use crate::random::random;
 
@@ -11,8 +12,7 @@ const FORM_COOKIE: &str = "message-hub-form";
 /// The value of a cookie.
 pub(crate) fn value<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let texts = headers.get_all(COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = texts.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(found, _)| *found == name).map(|(_, value)| value).filter(|value| !value.is_empty())
+    browser::cookie(texts, name).filter(|value| !value.is_empty())
 }
 
 /// The key that the forms of a page repeat, and the cookie to set if the browser has none yet.
@@ -41,22 +41,14 @@ impl FormKey {
 
     /// Whether a form that was sent with these headers came from a page of the console.
     pub(crate) fn matches(headers: &HeaderMap, sent: Option<&str>) -> bool {
-        let expected = value(headers, FORM_COOKIE);
-        expected.is_some() && expected == sent && !is_cross_origin(headers)
-    }
-}
+        // A header that is not text still counts, and matches nothing.
+        let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+        let initiator = Initiator::new(header("sec-fetch-site"), header("origin"), header("host"));
 
-/// Whether a page of another origin sent the request. Browsers say so in `Sec-Fetch-Site`, but not over plain HTTP. There, only
-/// `Origin` tells a page at another port of the same host, whose server gets the same cookies.
-fn is_cross_origin(headers: &HeaderMap) -> bool {
-    match (headers.get("sec-fetch-site"), headers.get(ORIGIN)) {
-        (Some(site), _) => site != "same-origin",
-        (None, Some(origin)) => {
-            let from = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-            let from = from.map(|(_, host)| host.as_bytes());
-            from.is_none() || from != headers.get(HOST).map(HeaderValue::as_bytes)
-        }
-        (None, None) => false,
+        let expected = value(headers, FORM_COOKIE);
+        expected.is_some()
+            && expected == sent
+            && matches!(initiator, Initiator::SameOrigin | Initiator::Unknown)
     }
 }
 

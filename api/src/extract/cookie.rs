@@ -4,6 +4,7 @@
 use axum::http::header::{COOKIE, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
+use hub_types::browser::{self, Initiator};
 
 /// The name of the cookie that holds the token of a browser that has signed in.
 pub const SESSION_COOKIE: &str = "message-hub-session";
@@ -24,27 +25,16 @@ pub(crate) fn session_cookie(headers: &HeaderMap, token: Option<&str>) -> Option
 /// The token of a browser that has signed in, if a page of this hub sent the request.
 pub(super) fn session_token(parts: &Parts) -> Option<&str> {
     let cookies = parts.headers.get_all(COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = cookies.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let (_, token) = pairs.find(|(name, _)| *name == SESSION_COOKIE)?;
-    is_same_origin(parts).then_some(token)
-}
+    let token = browser::cookie(cookies, SESSION_COOKIE)?;
 
-/// Browsers also send a page's cookies with requests from other pages of the same machine. They name the page that asks in
-/// `Sec-Fetch-Site`, or over plain HTTP in `Origin`, which they omit when a page reads from its own origin.
-fn is_same_origin(parts: &Parts) -> bool {
     let header = |name| parts.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let reads = matches!(parts.method, Method::GET | Method::HEAD);
-    match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
-        (Some("same-origin"), _) => true,
-        // Typed into the address bar.
-        (Some("none"), _) => reads,
-        (Some(_), _) => false,
-        (None, Some(origin)) => {
-            let host = parts.uri.authority().map(|host| host.as_str()).or_else(|| header(HOST.as_str()));
-            origin.split_once("://").is_some_and(|(_, from)| Some(from) == host)
-        }
-        (None, None) => reads,
-    }
+    let host = parts.uri.authority().map(|host| host.as_str()).or_else(|| header(HOST.as_str()));
+    let is_allowed = match Initiator::new(header("sec-fetch-site"), header(ORIGIN.as_str()), host) {
+        Initiator::SameOrigin => true,
+        Initiator::CrossOrigin => false,
+        Initiator::User | Initiator::Unknown => matches!(parts.method, Method::GET | Method::HEAD),
+    };
+    is_allowed.then_some(token)
 }
 
 #[cfg(test)]
