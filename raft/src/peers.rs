@@ -171,17 +171,28 @@ impl Peers {
         limit: Duration,
     ) -> Vec<ClockSample> {
         let requests = nodes.into_iter().map(|node| self.sample_clock(node, limit));
-        futures::future::join_all(requests).await.into_iter().flatten().collect()
+        let answers = futures::future::join_all(requests).await;
+
+        // The clocks have gone on while this node waited for the slowest answer.
+        let now = self.transport.inner.clock.instant();
+        let current = |(sample, received_at): (ClockSample, Instant)| ClockSample {
+            wall: sample.wall.plus(now.saturating_duration_since(received_at)),
+            ..sample
+        };
+        answers.into_iter().flatten().map(current).collect()
     }
 
-    async fn sample_clock(&self, node: NodeId, limit: Duration) -> Option<ClockSample> {
+    /// A node's clock, and the moment for which it is estimated.
+    async fn sample_clock(&self, node: NodeId, limit: Duration) -> Option<(ClockSample, Instant)> {
         let clock: &Arc<dyn Clock> = &self.transport.inner.clock;
         let client = self.transport.inner.client(node);
         let started = clock.instant();
         let reply =
             tokio::time::timeout(limit, client.wall_clock(pb::WallClockRequest {})).await.ok()?.ok()?;
-        let trip = clock.instant().saturating_duration_since(started);
+
+        let received_at = clock.instant();
+        let trip = received_at.saturating_duration_since(started);
         let wall = Timestamp::from_millis(reply.wall_ms).plus(trip / 2);
-        Some(ClockSample { node, wall })
+        Some((ClockSample { node, wall }, received_at))
     }
 }

@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use hub_core::control::{Command, Reply};
 use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::message::{Message, Priority, Record, Status};
-use hub_core::port::{MessageReplicas, Replicator, Submitted, Trouble};
+use hub_core::port::{Clock, MessageReplicas, Replicator, Submitted, Trouble};
 use hub_core::time::Timestamp;
 use hub_raft::{JoinClient, JoinError, Peers, ReconcilerOptions, Refusal, RepairRpc};
 use uuid::Uuid;
 
+use crate::clock::SystemClock;
 use crate::support::{
     Node, NodeConfig, TEST_TIMEOUT, deadline_in, key, random, spawn, stop_all, three_nodes, wait_for_voters,
     wait_until,
@@ -82,6 +83,22 @@ async fn a_node_tells_the_others_what_is_wrong_with_it() {
     assert_eq!(peers.probe_available(others).await.len(), 2);
     assert_eq!(peers.troubles(nodes[1].id()), [trouble]);
     assert!(peers.troubles(nodes[2].id()).is_empty());
+    stop_all(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_node_does_not_make_the_clocks_of_the_others_seem_slow() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(dir.path(), |_| {}).await;
+    let (silent, listener) = (NodeId(9), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    nodes[0].transport.record_verified_address(silent, &listener.local_addr().unwrap().to_string());
+
+    let (began, limit) = (SystemClock.wall(), Duration::from_secs(1));
+    let samples = Peers::new(&nodes[0].transport).sample_clocks_of([nodes[1].id(), silent], limit).await;
+
+    // An estimate is off by at most half of its round trip.
+    assert_eq!(samples.len(), 1);
+    assert!(samples[0].wall >= began.plus(limit / 3), "{samples:?} after a round that began at {began}");
     stop_all(nodes).await;
 }
 
