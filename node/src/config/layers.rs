@@ -36,8 +36,8 @@ fn unknown_key(path: &str, source: Source) -> Problem {
     let near = KEYS
         .iter()
         .map(SettingSpec::path)
-        .filter(|candidate| edit_distance(candidate, path) <= 3)
-        .min_by_key(|candidate| edit_distance(candidate, path));
+        .filter(|candidate| strsim::levenshtein(candidate, path) <= 3)
+        .min_by_key(|candidate| strsim::levenshtein(candidate, path));
     let detail = match near {
         Some(near) => format!("is not a setting; did you mean {near}?"),
         None if SECTIONS.iter().any(|(candidate, _)| *candidate == section) && !name.is_empty() => {
@@ -48,24 +48,6 @@ fn unknown_key(path: &str, source: Source) -> Problem {
         None => "is not a setting; `message-hub config default` shows all".to_owned(),
     };
     Problem::new(path, source, detail)
-}
-
-/// Edit distance between two words, to suggest the intended one.
-fn edit_distance(left: &str, right: &str) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, l) in left.bytes().enumerate() {
-        let mut diagonal = i;
-        let mut before = i + 1;
-        for (cell, r) in row.iter_mut().skip(1).zip(right.bytes()) {
-            let best = (diagonal + usize::from(l != r)).min(before + 1).min(*cell + 1);
-            diagonal = std::mem::replace(cell, best);
-            before = best;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 fn put(values: &mut Values, problems: &mut Vec<Problem>, path: String, raw: Raw, source: Source) {
@@ -252,8 +234,8 @@ fn suggest_name(name: &str) -> Option<String> {
     }
     let all = KEYS.iter().map(|key| key.path().replace('.', "_").to_ascii_uppercase());
     let near = all
-        .filter(|candidate| edit_distance(candidate, rest) <= 2)
-        .min_by_key(|candidate| edit_distance(candidate, rest))?;
+        .filter(|candidate| strsim::levenshtein(candidate, rest) <= 2)
+        .min_by_key(|candidate| strsim::levenshtein(candidate, rest))?;
     Some(format!("{ENV_PREFIX}{near}"))
 }
 

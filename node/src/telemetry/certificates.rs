@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
-use simple_asn1::ASN1Block;
 
 use crate::config::Config;
 
@@ -38,30 +37,9 @@ fn expiries_in(path: &Path) -> Option<Expiries> {
     Some(expiries_of(&hub_tls::certificates(&std::fs::read(path).ok()?).ok()?))
 }
 
-/// The end of a certificate's validity (RFC 5280): the second of the only two times in its first part.
-fn not_after(certificate: &[u8]) -> Option<i64> {
-    let blocks = simple_asn1::from_der(certificate).ok()?;
-    let signed = children(blocks.first()?)?.first()?;
-    children(signed)?.iter().find_map(|field| match children(field)? {
-        [start, end] => time(start).and_then(|_| time(end)),
-        _ => None,
-    })
-}
-
-fn children(block: &ASN1Block) -> Option<&[ASN1Block]> {
-    match block {
-        ASN1Block::Sequence(_, parts) => Some(parts),
-        _ => None,
-    }
-}
-
-fn time(block: &ASN1Block) -> Option<i64> {
-    match block {
-        ASN1Block::UTCTime(_, time) | ASN1Block::GeneralizedTime(_, time) => {
-            Some(time.assume_utc().unix_timestamp())
-        }
-        _ => None,
-    }
+fn not_after(der: &[u8]) -> Option<i64> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    Some(certificate.validity().not_after.timestamp())
 }
 
 /// Exports the expiry times. Asks the ports whenever metrics are collected.
