@@ -1,5 +1,6 @@
 //! `messages send --file` against a real node: a file is sent whole and once, or the command names the line.
 
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
@@ -124,8 +125,17 @@ async fn a_damaged_file_names_its_line_and_its_corrected_copy_sends_only_the_res
     Ok(())
 }
 
+/// The last released program: `MESSAGE_HUB_RELEASED`, or otherwise the one that `.ci/released` unpacks or builds.
+async fn released_program() -> anyhow::Result<PathBuf> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/released");
+    let output = Command::new("bash").arg(script).output().await?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim_end().into())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_that_the_released_program_has_sent_are_not_sent_again() -> anyhow::Result<()> {
+    let released = released_program().await?;
     let folder = tempfile::tempdir()?;
     let receiver = Receiver::start().await?;
     let mut node = single_node(SystemTimeSource, folder.path(), &Http::new(), &receiver).await?;
@@ -135,9 +145,7 @@ async fn lines_that_the_released_program_has_sent_are_not_sent_again() -> anyhow
         [("{\"content\": 1}\n{\"content\": 1}\n", "{\"content\": 1}\n"), ("content.a\nx\ny\n", "z\n")]
     {
         std::fs::write(folder.path().join("rows"), old)?;
-        let mut released =
-            Command::new(std::env::var("MESSAGE_HUB_RELEASED").context("set MESSAGE_HUB_RELEASED")?);
-        let output = released
+        let output = Command::new(&released)
             .args(send.split(' '))
             .env_clear()
             .env("MESSAGE_HUB_URL", &node.url)
