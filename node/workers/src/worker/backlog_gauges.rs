@@ -16,6 +16,7 @@ use prometheus::{Gauge, GaugeVec, IntGaugeVec, Opts};
 use tokio::sync::watch;
 
 use super::Registry;
+use super::failure_log::log_failure;
 use super::labels::{Labels, OTHERS};
 use crate::control_port::LeaderView;
 use crate::lifecycle::{ShutdownTokens, Worker};
@@ -72,7 +73,7 @@ impl BacklogGauges {
             match self.read().await {
                 Ok(counts) => self.gauges.set(&counts),
                 Err(error) => {
-                    tracing::debug!(%error, "the backlogs are not shown: the store does not answer");
+                    log_failure!(%error, "the backlogs are not shown: the store does not answer");
                     self.gauges.clear();
                 }
             }

@@ -23,6 +23,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use uuid::Uuid;
 
 use super::Registry;
+use super::failure_log::log_failure;
 
 /// Time limit for one call to the store or to the control group.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -167,7 +168,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, StepError>>>(
     loop {
         match attempt().await {
             Ok(value) => return value,
-            Err(error) => tracing::debug!(%error, "could not {step}; trying again"),
+            Err(error) => log_failure!(%error, "could not {step}; trying again"),
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }

@@ -12,8 +12,11 @@ pub mod driver;
 mod driver_harness;
 #[cfg(test)]
 mod embedded_store;
+mod failure_log;
 #[cfg(test)]
 mod fake_control;
+#[cfg(test)]
+mod fake_store;
 pub mod fan_out;
 pub mod health_checker;
 pub mod jobs;

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::failure_log::log_failure;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// A message is polled again after a quarter of the time that it has been waited for, within these bounds.
@@ -174,7 +175,7 @@ impl Poller {
                     keys.iter().zip(statuses).filter(|((_, until), status)| until.is_reached(*status));
                 self.watcher.wake(reached.map(|(key, _)| *key));
             }
-            Err(error) => tracing::debug!(%error, "the messages that callers wait for could not be read"),
+            Err(error) => log_failure!(%error, "the messages that callers wait for could not be read"),
         }
     }
 }

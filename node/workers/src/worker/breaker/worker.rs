@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::options::Ports;
 use super::table::{PendingReports, Shared};
 use crate::lifecycle::{ShutdownTokens, Worker};
+use crate::worker::failure_log::log_failure;
 
 /// Time limit for a proposal: later, it would be outdated.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -222,7 +223,7 @@ impl BreakerWorker {
                 }
                 Ok(_) => shared.metrics.written(kind),
                 Err(error) => {
-                    tracing::debug!(kind, %error, "breakers could not be reported to the cluster");
+                    log_failure!(kind, %error, "breakers could not be reported to the cluster");
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }

@@ -22,6 +22,7 @@ use super::attempt::AttemptRunner;
 use super::permits::{self, PermitDecision};
 use super::shared::{Shared, SlotGuard};
 use super::slots::SlotTable;
+use crate::worker::failure_log::log_failure;
 
 /// Time limit for a call to the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,6 +36,9 @@ const EMPTY_CLAIM_BACKOFF: Duration = Duration::from_secs(1);
 const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a target that has no free slot is checked for attempts that have stalled.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest and the shortest sleep of the loop.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// Maximum number of messages in one claim.
 const MAX_CLAIM_SIZE: u32 = 1_000;
 
@@ -98,18 +102,21 @@ impl Engine {
         // The future of a signal is kept until it is ready, so no signal is lost.
         let signals = stream::unfold(queue, |queue| async move { Some((queue.next().await, queue)) });
         let mut signals = std::pin::pin!(signals);
+
         let mut registry = self.shared.registry();
         let shared = Arc::clone(&self.shared);
         let services = registry.borrow().services.len();
-        shared.table.lock().set_service_count(services);
+        shared.set_service_count(services);
+
         loop {
             let draining = drain.is_cancelled();
             self.shared.set_delivering(self.is_leader && !draining);
             let wait = self.start_due_work();
-            self.runner.metrics.slots_used.set(i64::from(self.shared.table.lock().used()));
+            self.runner.metrics.slots_used.set(i64::from(self.shared.slots_used()));
             if draining && self.is_idle() {
                 return;
             }
+
             tokio::select! {
                 biased;
                 () = abort.cancelled() => break,
@@ -120,7 +127,7 @@ impl Engine {
                 Ok(()) = registry.changed() => {
                     let state = registry.borrow_and_update().clone();
                     self.shared.limiter.retain_limited(&state);
-                    self.shared.table.lock().set_service_count(state.services.len());
+                    self.shared.set_service_count(state.services.len());
                     if self.parked.on_state_change(state) {
                         self.unpark();
                     }
@@ -133,7 +140,7 @@ impl Engine {
     }
 
     fn is_idle(&self) -> bool {
-        self.calls.is_empty() && self.shared.table.lock().used() == 0
+        self.calls.is_empty() && self.shared.slots_used() == 0
     }
 
     fn on_signal(&mut self, signal: QueueSignal) {
@@ -141,29 +148,25 @@ impl Engine {
             QueueSignal::Claimed(list) => {
                 self.runner.metrics.claimed_at_accept(list.len());
                 for claimed in list {
-                    let target = claimed.message.target.clone();
-                    self.shared.table.lock().start_reserved(&target);
-                    let guard = SlotGuard::new(Arc::clone(&self.shared), target, 1);
-                    self.start(claimed, guard);
+                    let slot = SlotGuard::start_reserved(&self.shared, &claimed.message.target);
+                    self.start(claimed, slot);
                 }
             }
-            QueueSignal::Due(target) => self.shared.table.lock().set_waiting(target),
+            QueueSignal::Due(target) => self.shared.set_waiting(target),
             QueueSignal::Later(at) => self.shared.due_at(at),
             QueueSignal::Started => {
                 self.is_leader = true;
-                self.shared.due_at(Timestamp::EPOCH);
+                self.shared.poll_now();
             }
             QueueSignal::Stopped => {
                 self.is_leader = false;
+
                 // Other nodes can then take what was prefetched for this one.
-                self.shared
-                    .registry()
-                    .borrow()
-                    .services
-                    .keys()
-                    .for_each(|target| self.queue.release_prefetched(target));
+                let registry = self.shared.registry();
+                registry.borrow().services.keys().for_each(|target| self.queue.release_prefetched(target));
+
                 self.shared.set_delivering(false);
-                self.shared.table.lock().clear_all_waiting();
+                self.shared.clear_all_waiting();
                 self.due_targets.clear();
                 self.shared.reset_next_due();
             }
@@ -201,8 +204,8 @@ impl Engine {
                     }
                     Ok(_) => {}
                     Err(error) => {
-                        tracing::debug!(%error, "the queue could not say what is due");
-                        self.shared.due_at(Timestamp::EPOCH);
+                        log_failure!(%error, "the queue could not say what is due");
+                        self.shared.poll_now();
                     }
                 }
             }
@@ -215,15 +218,18 @@ impl Engine {
             Ok(list) => {
                 self.runner.metrics.claimed(list.len());
                 self.shared.pending_results.on_granted(list.len(), self.shared.clock.now());
+
                 let served: HashSet<_> = list.iter().map(|claimed| claimed.message.target.clone()).collect();
                 for claimed in list {
+                    // A claim that was not requested exists all the same, so it gets an extra slot.
                     let slot = slots
                         .iter_mut()
                         .find(|guard| guard.target() == &claimed.message.target)
                         .and_then(SlotGuard::split)
-                        .unwrap_or_else(|| self.extra_slot(&claimed));
+                        .unwrap_or_else(|| SlotGuard::take_extra(&self.shared, &claimed.message.target));
                     self.start(claimed, slot);
                 }
+
                 for guard in &slots {
                     self.shared.limiter.release(guard.target(), guard.count());
                     if guard.count() == 0 {
@@ -240,7 +246,7 @@ impl Engine {
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "nothing was claimed");
+                log_failure!(%error, "nothing was claimed");
                 for guard in &slots {
                     self.shared.limiter.release(guard.target(), guard.count());
                     self.mark_waiting(guard.target());
@@ -251,20 +257,12 @@ impl Engine {
 
     fn mark_waiting(&self, target: &ServiceName) {
         if self.is_leader {
-            self.shared.table.lock().set_waiting(target.clone());
+            self.shared.set_waiting(target.clone());
         }
-    }
-
-    /// Takes a slot for a claim that was not requested: the claim exists, so it is used.
-    fn extra_slot(&self, claimed: &Claimed) -> SlotGuard {
-        let target = claimed.message.target.clone();
-        self.shared.table.lock().take(&target, 1);
-        SlotGuard::new(Arc::clone(&self.shared), target, 1)
     }
 
     /// Starts the calls that are needed. Returns how long to sleep if nothing happens.
     fn start_due_work(&mut self) -> Duration {
-        const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
         if !self.shared.is_delivering() {
             return IDLE_TIMEOUT;
         }
@@ -272,31 +270,35 @@ impl Engine {
         if let Some(wait) = self.shared.pending_results.claim_delay(now) {
             return wait;
         }
+
         if self.parked.is_due(now) {
             self.unpark();
         }
         let wait = self.poll_due(now).min(self.parked.remaining(now));
-        if self.claiming || !self.shared.table.lock().any_waiting() {
+        if self.claiming || !self.shared.any_waiting() {
             return wait.min(IDLE_TIMEOUT);
         }
+
         let (wants, slots, retry_at) = self.choose_claims(now);
         if !wants.is_empty() {
             self.claim(wants, slots);
         }
-        let wait = wait.min(self.parked.remaining(now));
-        wait.min(retry_at.map_or(IDLE_TIMEOUT, |until| until.since(now)).max(Duration::from_millis(1)))
+
+        // An overdue retry must not make the loop spin.
+        let until_retry = retry_at.map_or(IDLE_TIMEOUT, |at| at.since(now)).max(MIN_SLEEP);
+        wait.min(self.parked.remaining(now)).min(until_retry)
     }
 
     /// Stops claiming messages for a target until its breaker may let them through.
     fn park(&mut self, target: &ServiceName, until: Timestamp) {
-        self.shared.table.lock().clear_waiting(target);
+        self.shared.clear_waiting(target);
         self.parked.add(until);
     }
 
     /// Asks the queue again for the due messages of parked targets, because their breakers may let them through by now.
     fn unpark(&mut self) {
         if self.parked.clear() {
-            self.shared.due_at(Timestamp::EPOCH);
+            self.shared.poll_now();
         }
     }
 
@@ -309,9 +311,11 @@ impl Engine {
         if next > now {
             return next.since(now);
         }
+
         self.polling = true;
         self.polled_at = now;
         self.shared.reset_next_due();
+
         let queue = Arc::clone(&self.queue);
         self.calls.push(
             async move {
@@ -394,11 +398,13 @@ impl Engine {
         let mut slots = Vec::new();
         let mut retry_at = None::<Timestamp>;
         let mut remaining = MAX_CLAIM_SIZE;
-        let waiting = self.shared.table.lock().waiting_after(self.last_served.as_ref());
+
+        let waiting = self.shared.waiting_after(self.last_served.as_ref());
         for target in waiting {
-            if remaining == 0 || self.shared.table.lock().is_full(self.shared.clock.instant()) {
+            if remaining == 0 || self.shared.is_full() {
                 break;
             }
+
             let Some(service) = self.shared.service(&target) else { continue };
             match self.shared.may_call(&service) {
                 Admission::Allowed => {}
@@ -416,6 +422,8 @@ impl Engine {
                 }
             }
             let Some((permit, limit)) = self.check_breaker(&service, now) else { continue };
+
+            // One lock from counting the free slots to taking them: the store reserves slots meanwhile.
             let mut table = self.shared.table.lock();
             let allowance = Allowance::for_service(&self.shared, &mut table, &service, permit, limit);
             let count = allowance.count().min(remaining);
@@ -424,6 +432,7 @@ impl Engine {
                 retry_at = earlier(retry_at, now.plus(STALL_POLL_INTERVAL));
                 continue;
             }
+
             let (count, later) = self.apply_rate_limit(&service, count, now);
             if let Some(until) = later {
                 retry_at = earlier(retry_at, until);
@@ -431,9 +440,11 @@ impl Engine {
             if count == 0 {
                 continue;
             }
+
             table.take(&target, count);
             table.clear_waiting(&target);
             drop(table);
+
             remaining -= count;
             let guard = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
             let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service) };
@@ -448,20 +459,13 @@ impl Engine {
         (wants, slots, retry_at)
     }
 
-    /// Whether none of the target's messages is in progress here, and a slot is free.
-    fn is_idle_with_free_slot(&self, target: &ServiceName) -> bool {
-        let mut table = self.shared.table.lock();
-        table.reclaim(target, self.shared.clock.instant());
-        !table.holds_any(target) && table.free(target, 1) > 0
-    }
-
     /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if one is due.
     fn check_breaker(&mut self, service: &Service, now: Timestamp) -> Option<(CallPermit, u16)> {
         let limit = self.shared.breakers.limit(service);
         match limit.gate {
             Gate::Allow(permit) => Some((permit, limit.max)),
             // If this node cannot start the probe now, another one should.
-            Gate::RequestProbe { .. } if !self.is_idle_with_free_slot(&service.name) => None,
+            Gate::RequestProbe { .. } if !self.shared.is_idle_with_free_slot(&service.name) => None,
             Gate::RequestProbe { epoch } => {
                 self.shared.breakers.request_probe(service, epoch);
                 self.park(&service.name, now.plus(MIN_PROBE_INTERVAL));
@@ -567,7 +571,7 @@ impl Parked {
 
     /// How long the first one stays parked.
     fn remaining(&self, now: Timestamp) -> Duration {
-        self.until.map_or(Duration::MAX, |until| until.since(now).max(Duration::from_millis(1)))
+        self.until.map_or(Duration::MAX, |until| until.since(now).max(MIN_SLEEP))
     }
 
     /// Whether a new control state may let a target through. Transactions and jobs change the state all the time, but concern no

@@ -12,6 +12,8 @@ use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 
+use crate::worker::failure_log::log_failure;
+
 /// How long fetched permits are valid.
 const PERMIT_TTL: Duration = Duration::from_secs(1);
 /// The backoff before permits are requested again if nobody could decide.
@@ -121,7 +123,7 @@ impl RateLimiter {
                 cached.not_before = now.plus(retry_after.max(Duration::from_millis(1)));
             }
             Err(error) => {
-                tracing::debug!(%error, service = %target, "permits could not be requested");
+                log_failure!(%error, service = %target, "permits could not be requested");
                 cached.not_before = now.plus(RETRY_BACKOFF);
             }
         }

@@ -60,7 +60,7 @@ impl Handle {
     /// The slots in use: attempts and claims in progress, and reservations of the store.
     #[must_use]
     pub fn slots_used(&self) -> u32 {
-        self.0.table.lock().used()
+        self.0.slots_used()
     }
 
     /// Whether results of attempts wait for the store, so that nothing may end expired leases yet.
@@ -198,6 +198,50 @@ impl Shared {
         Some(lease)
     }
 
+    /// See [`SlotTable::used`].
+    pub(super) fn slots_used(&self) -> u32 {
+        self.table.lock().used()
+    }
+
+    /// See [`SlotTable::is_full`].
+    pub(super) fn is_full(&self) -> bool {
+        self.table.lock().is_full(self.clock.instant())
+    }
+
+    /// Whether none of the target's messages is in progress here, and a slot is free.
+    pub(super) fn is_idle_with_free_slot(&self, target: &ServiceName) -> bool {
+        let mut table = self.table.lock();
+        table.reclaim(target, self.clock.instant());
+        !table.holds_any(target) && table.free(target, 1) > 0
+    }
+
+    /// See [`SlotTable::set_service_count`].
+    pub(super) fn set_service_count(&self, services: usize) {
+        self.table.lock().set_service_count(services);
+    }
+
+    /// Notes that a target has due messages, which wait for a claim.
+    pub(super) fn set_waiting(&self, target: ServiceName) {
+        self.table.lock().set_waiting(target);
+    }
+
+    pub(super) fn clear_waiting(&self, target: &ServiceName) {
+        self.table.lock().clear_waiting(target);
+    }
+
+    pub(super) fn clear_all_waiting(&self) {
+        self.table.lock().clear_all_waiting();
+    }
+
+    pub(super) fn any_waiting(&self) -> bool {
+        self.table.lock().any_waiting()
+    }
+
+    /// See [`SlotTable::waiting_after`].
+    pub(super) fn waiting_after(&self, last: Option<&ServiceName>) -> Vec<ServiceName> {
+        self.table.lock().waiting_after(last)
+    }
+
     /// Wakes the dispatcher if it waits for a free slot or, while it drains, for the last slot.
     pub(super) fn slot_freed(&self) {
         let table = self.table.lock();
@@ -219,6 +263,11 @@ impl Shared {
         if self.next_due.fetch_min(at.as_millis(), Ordering::AcqRel) > at.as_millis() {
             self.wake.notify_one();
         }
+    }
+
+    /// Makes the dispatcher ask the queue for due messages as soon as it may.
+    pub(super) fn poll_now(&self) {
+        self.due_at(Timestamp::EPOCH);
     }
 
     /// When the next message is due, as far as this node knows.
@@ -244,6 +293,18 @@ impl SlotGuard {
     /// Takes over slots that are already counted as running.
     pub(super) const fn new(shared: Arc<Shared>, target: ServiceName, count: u32) -> Self {
         Self { shared, target, count }
+    }
+
+    /// Takes over the slot that the store has reserved for a message which it claimed on accepting it.
+    pub(super) fn start_reserved(shared: &Arc<Shared>, target: &ServiceName) -> Self {
+        shared.table.lock().start_reserved(target);
+        Self::new(Arc::clone(shared), target.clone(), 1)
+    }
+
+    /// Takes one slot, even if none is free.
+    pub(super) fn take_extra(shared: &Arc<Shared>, target: &ServiceName) -> Self {
+        shared.table.lock().take(target, 1);
+        Self::new(Arc::clone(shared), target.clone(), 1)
     }
 
     /// Splits off one slot, if any is left.

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::Ports;
 use super::metrics::Metrics;
 use crate::worker::dead_letter_log::DeadLetterEvent;
+use crate::worker::failure_log::log_failure;
 
 /// If this node dies, its publications wait for this long. The lease is extended when half of it has passed.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
@@ -42,7 +43,7 @@ impl BatchRunner<'_> {
     /// Returns whether more publications may be due at once. After a failure, the next poll finds them.
     pub(super) async fn run(&self, topic: &ServiceName) -> bool {
         self.try_run(topic).await.unwrap_or_else(|error| {
-            tracing::debug!(%topic, %error, "publications could not be fanned out; they are tried again");
+            log_failure!(%topic, %error, "publications could not be fanned out; they are tried again");
             false
         })
     }

@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::batch::BatchRunner;
 use self::metrics::Metrics;
+use super::failure_log::log_failure;
 use super::{Registry, dead_letter_log};
 use crate::lifecycle::{ShutdownTokens, Worker};
 
@@ -152,7 +153,7 @@ impl FanOut {
                 match queue.due_targets().await {
                     Ok(targets) => targets.iter().for_each(|target| self.due.on_due(target)),
                     Err(error) => {
-                        tracing::debug!(%error, "the store could not say which topics have publications")
+                        log_failure!(%error, "the store could not say which topics have publications")
                     }
                 }
             }

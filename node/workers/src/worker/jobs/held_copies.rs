@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::Ports;
 use super::budget::BacklogBudget;
 use crate::worker::driver::StepError;
+use crate::worker::failure_log::log_failure;
 
 /// How often to check whether a job has ended, or a backlog has capacity again.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -30,7 +31,7 @@ pub(super) async fn release(ports: &Ports) {
             next_search = ports.clock.instant() + SEARCH_INTERVAL;
             match ports.backfills.holding_subscriptions().await {
                 Ok(found) => subscriptions.extend(found),
-                Err(error) => tracing::debug!(%error, "the store could not say which copies are held"),
+                Err(error) => log_failure!(%error, "the store could not say which copies are held"),
             }
         }
 
@@ -38,7 +39,7 @@ pub(super) async fn release(ports: &Ports) {
         for subscription in subscriptions.iter().filter(|subscription| may_release(&state, subscription)) {
             match release_batch(ports, &state, subscription).await {
                 Ok(more) => has_more |= more,
-                Err(error) => tracing::debug!(?subscription, %error, "held copies could not be released yet"),
+                Err(error) => log_failure!(?subscription, %error, "held copies could not be released yet"),
             }
         }
 

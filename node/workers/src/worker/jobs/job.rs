@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::Ports;
 use super::next_page::{NextPage, PageReader};
 use super::page::{Pacer, PageRunner};
+use crate::worker::failure_log::log_failure;
 
 /// How long after a page was noted its messages may be worked on. Most pages take a second.
 const PAGE_LEASE: Duration = Duration::from_secs(3);
@@ -54,7 +55,7 @@ impl<'a> JobRunner<'a> {
         while self.job().is_some()
             && let Err(error) = self.catch_up().await
         {
-            tracing::debug!(job = %self.id, %error, "a job cannot go on yet");
+            log_failure!(job = %self.id, %error, "a job cannot go on yet");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
         let mut lease = PageLease { at: None, is_indeterminate: true };
@@ -80,7 +81,7 @@ impl<'a> JobRunner<'a> {
                 }
                 Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(error) => {
-                    tracing::debug!(job = %self.id, %error, "a job cannot go on yet");
+                    log_failure!(job = %self.id, %error, "a job cannot go on yet");
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }
@@ -252,7 +253,7 @@ impl<'a> JobRunner<'a> {
             match self.ports.control.propose_in_term(self.term, vec![proposal], self.ports.deadline()).await {
                 Ok(_) => break,
                 Err(error) => {
-                    tracing::debug!(job = %self.id, %error, "progress of a job could not be reported yet");
+                    log_failure!(job = %self.id, %error, "progress of a job could not be reported yet");
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }

@@ -13,6 +13,7 @@ use hub_core::port::{AcceptMode, AcceptRefusal, CancelOutcome, Consistency, Dead
 use hub_core::topic::{Publication, has_copy_for};
 
 use super::Ports;
+use crate::worker::failure_log::log_failure;
 
 /// Messages that are worked on at the same time. The stores write them together.
 const CONCURRENCY: usize = 256;
@@ -104,7 +105,7 @@ impl PageRunner<'_> {
                 Some(ItemOutcome::Failed)
             }
             Err(error) => {
-                tracing::debug!(job = %self.job.id, message = %item.id, %error, "a job tries a message again");
+                log_failure!(job = %self.job.id, message_id = %item.id, %error, "a job tries a message again");
                 None
             }
         }

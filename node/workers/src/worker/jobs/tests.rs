@@ -1,28 +1,19 @@
 //! Jobs over a store in memory, whose node dies wherever the test wants.
 
-use std::collections::{BTreeMap, HashMap};
-use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use async_trait::async_trait;
-use hub_core::control::{ArchiveRow, Command, Formats, JobCommand, Reply, RestoreHold};
-use hub_core::id::{MessageId, NodeId, ServiceName};
+use hub_core::control::{Command, Formats, JobCommand, Reply, RestoreHold};
+use hub_core::id::{MessageId, NodeId};
 use hub_core::job::{Action, Job, JobCounts, JobId, JobSpec, Selector, Status as JobStatus};
-use hub_core::message::{
-    Cursor, DeadGroups, Filter, IdempotencyKey, Message, NewMessage, Page, Priority, Record, Status,
-};
-use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, BackfillStore, Backlog, BacklogLimits, CancelOutcome, Clock as _,
-    Consistency, DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetentionCutoff, RetryScope,
-    Scheduled, StoreError, SubscriptionId, SweepReport,
-};
+use hub_core::message::{Message, Priority, Record, Status};
+use hub_core::port::{BacklogLimits, Clock as _};
 use hub_core::stats::Recorder;
 use hub_core::time::Timestamp;
 use hub_storage::memory::LocalCache;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::next_page::PageReader;
@@ -31,46 +22,15 @@ use crate::clock::HubClock;
 use crate::control_port::LeaderView;
 use crate::ids::Ids;
 use crate::worker::fake_control::FakeControl;
+use crate::worker::fake_store::{FakeStore, stock};
 
 const DEAD_LETTERS: u32 = 12;
 
-/// Dead letters that die again as soon as they are sent.
-#[derive(Default)]
-struct FakeStore {
-    records: Mutex<BTreeMap<MessageId, Record>>,
-    /// How often each was sent.
-    sent: Mutex<BTreeMap<MessageId, u32>>,
-    /// The backlog of `stock`, the scheduled part of it, and how long it has been waiting. Other targets have none.
-    depth: AtomicU64,
-    scheduled: AtomicU64,
-    waited: Mutex<Option<Duration>>,
-    /// Steps so far, and the one at which the node dies.
-    steps: AtomicU32,
-    fatal: u32,
-    died: Notify,
-}
-
-impl FakeStore {
-    fn new(fatal: u32) -> Arc<Self> {
-        let store = Self { fatal, ..Self::default() };
-        for number in 1..=DEAD_LETTERS {
-            let record = dead_letter(MessageId(Uuid::from_u128(number.into())));
-            store.records.lock().insert(record.message.id, record);
-        }
-        Arc::new(store)
-    }
-
-    /// A place at which the node can die.
-    async fn step(&self) {
-        if self.steps.fetch_add(1, Ordering::SeqCst) + 1 == self.fatal {
-            self.died.notify_one();
-            pending::<()>().await;
-        }
-    }
-}
-
-fn stock() -> ServiceName {
-    "stock".parse().unwrap()
+/// A store with dead letters, whose node dies at the step `fatal`.
+fn store(fatal: u32) -> Arc<FakeStore> {
+    let ids = (1..=DEAD_LETTERS).map(|number| MessageId(Uuid::from_u128(number.into())));
+    let records = Mutex::new(ids.map(|id| (id, dead_letter(id))).collect());
+    Arc::new(FakeStore { records, fatal, ..FakeStore::default() })
 }
 
 fn dead_letter(id: MessageId) -> Record {
@@ -102,162 +62,6 @@ fn dead_letter(id: MessageId) -> Record {
     }
 }
 
-#[async_trait]
-impl BackfillStore for FakeStore {
-    async fn record_copy(&self, _: MessageId, _: &ServiceName, _: Instant) -> Result<(), StoreError> {
-        panic!("backfills are tested over the embedded store")
-    }
-
-    async fn held_copies(&self, _: &SubscriptionId, _: u32, _: Instant) -> Result<Vec<HeldCopy>, StoreError> {
-        Ok(Vec::new())
-    }
-
-    async fn holding_subscriptions(&self) -> Result<Vec<SubscriptionId>, StoreError> {
-        Ok(Vec::new())
-    }
-
-    async fn release_copies(&self, _: &[HeldCopy], _: Instant) -> Result<(), StoreError> {
-        Ok(())
-    }
-}
-
-#[async_trait]
-impl MessageStore for FakeStore {
-    async fn accept(
-        &self,
-        _: Vec<NewMessage>,
-        _: AcceptMode,
-        _: Instant,
-    ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
-        panic!("nothing new is sent")
-    }
-
-    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<KeyUse>, StoreError> {
-        panic!("nothing new is sent")
-    }
-
-    async fn get(&self, id: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {
-        Ok(self.records.lock().get(&id).cloned())
-    }
-
-    async fn list(&self, filter: &Filter, after: Option<Cursor>, limit: u32) -> Result<Page, StoreError> {
-        self.step().await;
-        let records = self.records.lock();
-        let found = records.values().rev().filter(|record| {
-            filter.status.is_none_or(|status| status == record.status)
-                && filter.target.as_ref().is_none_or(|target| *target == record.message.target)
-                && after.is_none_or(|after| record.message.id < after.0)
-        });
-        let items: Vec<Record> = found.take(limit as usize).cloned().collect();
-        let next = items.last().filter(|_| items.len() == limit as usize);
-        Ok(Page { next: next.map(|last| Cursor(last.message.id)), items })
-    }
-
-    async fn dead_groups(
-        &self,
-        _: Option<&ServiceName>,
-        _: Option<&ServiceName>,
-        _: u32,
-    ) -> Result<DeadGroups, StoreError> {
-        panic!("nothing is grouped")
-    }
-
-    async fn cancel(&self, id: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
-        let mut records = self.records.lock();
-        let status = &mut records.get_mut(&id).unwrap().status;
-        // A node claims the first message just before the job gets to it.
-        if id.0.as_u128() == 1 && *status == Status::Pending {
-            *status = Status::Delivering;
-        }
-        if !matches!(status, Status::Pending | Status::Retrying) {
-            return Ok(CancelOutcome::Conflict(*status));
-        }
-        *status = Status::Cancelled;
-        Ok(CancelOutcome::Cancelled { may_have_arrived: false })
-    }
-
-    async fn replay(&self, id: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        self.step().await;
-        *self.sent.lock().entry(id).or_default() += 1;
-        // After the job began.
-        let again = Timestamp::from_millis(i64::from(u32::MAX) * 1_000);
-        self.records.lock().entry(id).and_modify(|record| record.processed_at = Some(again));
-        self.step().await;
-        Ok(DeadLetterOutcome::Done(Status::Pending))
-    }
-
-    async fn discard(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        panic!("nothing is discarded")
-    }
-
-    async fn erase(&self, _: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
-        panic!("nothing is erased")
-    }
-
-    async fn list_archive(&self, _: Uuid, _: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
-        Ok(Vec::new())
-    }
-
-    async fn expedite_retries(
-        &self,
-        _: &ServiceName,
-        _: RetryScope,
-        _: u32,
-        _: Instant,
-    ) -> Result<u32, StoreError> {
-        panic!("nothing is made due")
-    }
-
-    async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError> {
-        let depth = if *target == stock() { self.depth.load(Ordering::SeqCst) } else { 0 };
-        Ok(Backlog { depth, ..Backlog::default() })
-    }
-
-    async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
-        Ok(HashMap::new())
-    }
-
-    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
-        Ok(Scheduled { count: self.scheduled.load(Ordering::SeqCst), bytes: 0 })
-    }
-
-    async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
-        Ok(Vec::new())
-    }
-
-    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        Ok(self.waited.lock().map(|waited| (stock(), waited)).into_iter().collect())
-    }
-
-    async fn dead_letter_sizes(
-        &self,
-        _: &ServiceName,
-        _: Option<MessageId>,
-        _: u32,
-    ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        panic!("nothing is measured")
-    }
-
-    async fn drop_dead_letters(
-        &self,
-        _: RetentionCutoff,
-        _: u32,
-        _: Instant,
-    ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        panic!("nothing is dropped")
-    }
-
-    async fn sweep(
-        &self,
-        _: &(dyn for<'t> Fn(&'t ServiceName) -> bool + Send + Sync),
-        _: Duration,
-        _: u32,
-        _: Instant,
-    ) -> Result<SweepReport, StoreError> {
-        Ok(SweepReport::default())
-    }
-}
-
 struct Harness {
     store: Arc<FakeStore>,
     control: Arc<FakeControl>,
@@ -284,7 +88,7 @@ impl Harness {
         };
         let permit = control.apply(Command::Job(JobCommand::Begin(Box::new(order)))).reply;
         assert!(matches!(permit, Reply::Job(_)), "{permit:?}");
-        Self { store: FakeStore::new(fatal), control, clock }
+        Self { store: store(fatal), control, clock }
     }
 
     /// Gives every third letter to `billing`, whose backlog is empty. The newest stays with `stock`.

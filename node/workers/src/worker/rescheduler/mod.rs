@@ -15,6 +15,7 @@ use hub_core::port::{Clock, MessageStore, StoreError};
 use tokio::sync::watch;
 
 use self::plan::{Plan, Round};
+use super::failure_log::log_failure;
 use crate::control_port::LeaderView;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
@@ -100,7 +101,7 @@ impl RetryRescheduler {
                 }
                 Ok(count) => plan.finish(round, count, now),
                 Err(error) => {
-                    tracing::debug!(service = %round.service, %error, "retries could not be made due; trying again");
+                    log_failure!(service = %round.service, %error, "retries could not be made due; trying again");
                     delay = RETRY_BACKOFF;
                 }
             }

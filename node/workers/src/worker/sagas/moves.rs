@@ -12,6 +12,7 @@ use hub_core::saga::{Instruction, Observation, Outcome, Report, Saga};
 use tokio::sync::Semaphore;
 
 use crate::worker::driver::{Ports, RETRY_BACKOFF, StepError};
+use crate::worker::failure_log::log_failure;
 use crate::worker::markers::Markers;
 use crate::worker::watcher::{Until, Watcher};
 
@@ -41,7 +42,7 @@ impl MoveRunner {
         let mut first = saga.is_active().then_some(Instruction::Send);
         let mut backoff = RETRY_BACKOFF;
         while let Err(error) = self.follow(&saga, first.take()).await {
-            tracing::debug!(saga = %saga.id, %error, "could not drive a saga; trying again");
+            log_failure!(saga = %saga.id, %error, "could not drive a saga; trying again");
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }

@@ -128,7 +128,8 @@ impl DeadLetterRetention {
         match is_over {
             Ok(false) => return BATCH_DELAY,
             Ok(true) => {}
-            Err(error) => tracing::debug!(%error, "old dead letters could not be dropped; trying again"),
+            // This ends the round, so the warning comes at most once in `ROUND_INTERVAL`.
+            Err(error) => tracing::warn!(%error, "old dead letters could not be dropped; trying again"),
         }
         self.log_dropped();
         self.step = Step::DropExpired;

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use self::dead_letters::DeadLetterRetention;
 use super::Registry;
 use super::dead_letter_log;
+use super::failure_log::log_failure;
 use crate::control_port::LeaderView;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
@@ -216,7 +217,7 @@ impl MessageSweeper {
             Ok(true) => BATCH_DELAY,
             Ok(false) => PURGE_INTERVAL,
             Err(error) => {
-                tracing::debug!(%error, "old records could not be deleted; trying again");
+                log_failure!(%error, "old records could not be deleted; trying again");
                 RETRY_BACKOFF
             }
         }
@@ -252,7 +253,7 @@ impl MessageSweeper {
                 until_next(&report, self.ports.clock.now(), self.options.max_interval)
             }
             Err(error) => {
-                tracing::debug!(%error, "sweep failed");
+                log_failure!(%error, "sweep failed");
                 RETRY_BACKOFF
             }
         }

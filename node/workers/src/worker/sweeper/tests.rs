@@ -1,26 +1,22 @@
 //! The sweeper, with a store that only counts.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::audit;
-use hub_core::control::{ArchiveRow, RestoreHold, State};
+use hub_core::control::{RestoreHold, State};
 use hub_core::delivery::DeadReason;
 use hub_core::id::MessageId;
-use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
-use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Consistency, DeadLetterOutcome, Erasure,
-    KeyUse, Leadership, RetentionCutoff, RetryScope, Scheduled,
-};
+use hub_core::port::Leadership;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 use super::*;
 use crate::clock::HubClock;
 use crate::worker::delivery::tests::log_capture::LogCapture;
+use crate::worker::fake_store::{DeadLetter, FakeStore};
 use crate::worker::transaction::tests::store::Store;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -38,135 +34,6 @@ fn waits_for_the_next_end_within_bounds() {
     assert_eq!(wait(false, Some(Timestamp::EPOCH)), MIN_INTERVAL, "an end in the past causes no busy loop");
 }
 
-/// Reports every sweep, and returns the prepared reports, then empty ones.
-pub(super) struct FakeStore {
-    calls: mpsc::UnboundedSender<bool>,
-    reports: parking_lot::Mutex<Vec<Result<SweepReport, StoreError>>>,
-    pub(super) dead: parking_lot::Mutex<BTreeMap<MessageId, DeadLetter>>,
-}
-
-pub(super) struct DeadLetter {
-    pub(super) target: ServiceName,
-    /// How long it has been dead.
-    pub(super) age: Duration,
-    pub(super) bytes: u64,
-}
-
-fn never<T>() -> Result<T, StoreError> {
-    Err(StoreError::Corrupt("the sweeper only sweeps".into()))
-}
-
-#[async_trait]
-impl MessageStore for FakeStore {
-    async fn accept(
-        &self,
-        _: Vec<NewMessage>,
-        _: AcceptMode,
-        _: Instant,
-    ) -> Result<Vec<Result<Accepted, AcceptRefusal>>, StoreError> {
-        never()
-    }
-    async fn find_repeats(&self, _: &[IdempotencyKey], _: Instant) -> Result<Vec<KeyUse>, StoreError> {
-        never()
-    }
-    async fn get(&self, _: MessageId, _: Consistency, _: Instant) -> Result<Option<Record>, StoreError> {
-        never()
-    }
-    async fn list(&self, _: &Filter, _: Option<Cursor>, _: u32) -> Result<Page, StoreError> {
-        never()
-    }
-    async fn dead_groups(
-        &self,
-        _: Option<&ServiceName>,
-        _: Option<&ServiceName>,
-        _: u32,
-    ) -> Result<DeadGroups, StoreError> {
-        never()
-    }
-    async fn cancel(&self, _: MessageId, _: Instant) -> Result<CancelOutcome, StoreError> {
-        never()
-    }
-    async fn replay(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        never()
-    }
-    async fn discard(&self, _: MessageId, _: Instant) -> Result<DeadLetterOutcome, StoreError> {
-        never()
-    }
-    async fn erase(&self, _: Erasure, _: Instant) -> Result<Vec<Option<Status>>, StoreError> {
-        never()
-    }
-    async fn list_archive(&self, _: Uuid, _: u32, _: Instant) -> Result<Vec<ArchiveRow>, StoreError> {
-        never()
-    }
-    async fn expedite_retries(
-        &self,
-        _: &ServiceName,
-        _: RetryScope,
-        _: u32,
-        _: Instant,
-    ) -> Result<u32, StoreError> {
-        never()
-    }
-    async fn backlog(&self, _: &ServiceName) -> Result<Backlog, StoreError> {
-        never()
-    }
-    async fn key_places(&self, _: &[MessageId], _: Instant) -> Result<HashMap<MessageId, i64>, StoreError> {
-        never()
-    }
-
-    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
-        never()
-    }
-
-    async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {
-        let mut backlogs = BTreeMap::<ServiceName, Backlog>::new();
-        for letter in self.dead.lock().values() {
-            backlogs.entry(letter.target.clone()).or_default().dead_letters += 1;
-        }
-        Ok(backlogs.into_iter().collect())
-    }
-    async fn head_wait_times(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
-        never()
-    }
-    async fn dead_letter_sizes(
-        &self,
-        target: &ServiceName,
-        before: Option<MessageId>,
-        limit: u32,
-    ) -> Result<Vec<(MessageId, u64)>, StoreError> {
-        let dead = self.dead.lock();
-        let older = dead.iter().rev().filter(|(id, _)| before.is_none_or(|before| **id < before));
-        let own = older.filter(|(_, letter)| letter.target == *target);
-        Ok(own.take(limit as usize).map(|(id, letter)| (*id, letter.bytes)).collect())
-    }
-    async fn drop_dead_letters(
-        &self,
-        surplus: RetentionCutoff,
-        limit: u32,
-        _: Instant,
-    ) -> Result<Vec<(ServiceName, u64)>, StoreError> {
-        let mut dead = self.dead.lock();
-        let goes = |id: &MessageId, letter: &DeadLetter| match &surplus {
-            RetentionCutoff::OlderThan(least) => letter.age >= *least,
-            RetentionCutoff::UpTo(target, last) => letter.target == *target && id <= last,
-        };
-        let old = dead.iter().filter(|(id, letter)| goes(id, letter)).map(|(id, _)| *id);
-        let old: Vec<MessageId> = old.take(limit as usize).collect();
-        Ok(old.iter().map(|id| (dead.remove(id).unwrap().target, 1)).collect())
-    }
-    async fn sweep(
-        &self,
-        registered: &(dyn for<'t> Fn(&'t ServiceName) -> bool + Send + Sync),
-        retention: Duration,
-        limit: u32,
-        _: Instant,
-    ) -> Result<SweepReport, StoreError> {
-        assert_eq!((retention, limit), (HOUR, 7));
-        self.calls.send(registered(&"combat".parse().unwrap())).unwrap();
-        self.reports.lock().pop().unwrap_or_else(|| Ok(SweepReport::default()))
-    }
-}
-
 /// Counts the searches for old records of what operators did.
 #[derive(Default)]
 struct FakeAuditLog(parking_lot::Mutex<u32>);
@@ -174,7 +41,7 @@ struct FakeAuditLog(parking_lot::Mutex<u32>);
 #[async_trait]
 impl AuditLog for FakeAuditLog {
     async fn write(&self, _: Vec<audit::Record>, _: Instant) -> Result<(), StoreError> {
-        never()
+        panic!("the sweeper only prunes")
     }
     async fn page(
         &self,
@@ -182,7 +49,7 @@ impl AuditLog for FakeAuditLog {
         _: Option<uuid::Uuid>,
         _: u32,
     ) -> Result<audit::Page, StoreError> {
-        never()
+        panic!("the sweeper only prunes")
     }
     async fn prune(&self, retention: Duration, limit: u32, _: Instant) -> Result<bool, StoreError> {
         assert_eq!((retention, limit), (HOUR * 2, 7));
@@ -194,9 +61,8 @@ impl AuditLog for FakeAuditLog {
 
 /// Ports over a store with these dead letters, and the sender of the control state.
 pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, watch::Sender<State>, Ports) {
-    let (calls, _) = mpsc::unbounded_channel();
     let (registry, state) = watch::channel(State::default());
-    let store = Arc::new(FakeStore { calls, reports: parking_lot::Mutex::default(), dead: dead.into() });
+    let store = Arc::new(FakeStore { dead: dead.into(), ..FakeStore::default() });
     let ports = Ports {
         store: Arc::clone(&store) as _,
         audit: Arc::<FakeAuditLog>::default(),
@@ -208,6 +74,22 @@ pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, w
         metrics: prometheus::Registry::new(),
     };
     (store, registry, ports)
+}
+
+/// Tells `calls` of every sweep, and returns the prepared reports, then empty ones.
+fn sweeping_store(
+    calls: mpsc::UnboundedSender<bool>,
+    reports: Vec<Result<SweepReport, StoreError>>,
+) -> FakeStore {
+    let reports = parking_lot::Mutex::new(reports);
+    FakeStore {
+        on_sweep: Some(Box::new(move |registered, retention, limit| {
+            assert_eq!((retention, limit), (HOUR, 7));
+            calls.send(registered(&"combat".parse().unwrap())).unwrap();
+            reports.lock().pop().unwrap_or_else(|| Ok(SweepReport::default()))
+        })),
+        ..FakeStore::default()
+    }
 }
 
 struct Harness {
@@ -233,11 +115,7 @@ impl Harness {
         let transactions = Arc::<Store>::default();
         let ports = Ports {
             transactions: Arc::clone(&transactions) as _,
-            store: Arc::new(FakeStore {
-                calls,
-                reports: reports.into(),
-                dead: parking_lot::Mutex::default(),
-            }),
+            store: Arc::new(sweeping_store(calls, reports)),
             audit: Arc::clone(&forgotten) as _,
             leadership: Some(seen),
             has_pending_results: Arc::new(|| false),

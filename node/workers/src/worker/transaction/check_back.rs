@@ -16,6 +16,7 @@ use hub_core::transaction::{BranchState, CallResult};
 
 use super::caller::ParticipantCaller;
 use super::coordinator::Ports;
+use crate::worker::failure_log::log_failure;
 
 /// The backoff before a sender that has not decided is asked again.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
@@ -215,7 +216,7 @@ impl<'a> CheckBacks<'a> {
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "decisions about held messages could not be written; asking again later");
+                log_failure!(%error, "decisions about held messages could not be written; asking again later");
                 // More responses are of no use before a scan shows that the store works.
                 self.queues.values_mut().for_each(VecDeque::clear);
             }

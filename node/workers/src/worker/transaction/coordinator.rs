@@ -16,6 +16,7 @@ use super::session::Session;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::Registry;
 use crate::worker::breaker;
+use crate::worker::failure_log::log_failure;
 use crate::worker::markers::Markers;
 
 /// Time limit for one attempt to have the leadership confirmed.
@@ -122,7 +123,7 @@ impl Coordinator {
         while let Err(error) =
             self.ports.control.read_barrier(self.ports.clock.instant() + CONFIRM_TIMEOUT).await
         {
-            tracing::debug!(%error, "no majority confirms this leader; transactions wait");
+            log_failure!(%error, "no majority confirms this leader; transactions wait");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }

@@ -15,6 +15,7 @@ use hub_core::transaction::{Phase, Status, Transaction, TransactionId};
 use super::caller::ParticipantCaller;
 use super::check_back::{CheckBack, CheckBacks};
 use super::coordinator::Ports;
+use crate::worker::failure_log::log_failure;
 
 /// The interval between two scans.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,7 +46,7 @@ impl<'a> HeldMessageResolver<'a> {
     pub(super) async fn run(mut self) {
         loop {
             if let Err(error) = self.scan_after(tokio::time::sleep(SCAN_INTERVAL)).await {
-                tracing::debug!(%error, "held messages could not be checked; trying again later");
+                log_failure!(%error, "held messages could not be checked; trying again later");
             }
         }
     }

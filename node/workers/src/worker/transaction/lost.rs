@@ -13,6 +13,7 @@ use hub_core::transaction::{Branch, Outcome, RequestedPhase, Status, Transaction
 use uuid::Uuid;
 
 use super::caller::{BranchTask, ParticipantCaller};
+use crate::worker::failure_log::log_failure;
 
 /// Time limit for a report to the cluster.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,7 +43,7 @@ impl DecisionSearch {
             self.control.propose_in_term(self.term, commands.iter().map(submit).collect(), deadline)
         };
         while let Err(error) = propose().await {
-            tracing::debug!(%error, "the decision on a transaction could not be reported to the cluster");
+            log_failure!(%error, "the decision on a transaction could not be reported to the cluster");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }

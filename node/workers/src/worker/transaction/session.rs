@@ -23,6 +23,7 @@ use super::caller::{BranchTask, ParticipantCaller, STUCK_RETRY_INTERVAL};
 use super::coordinator::Ports;
 use super::lost::DecisionSearch;
 use crate::worker::driver::StepError;
+use crate::worker::failure_log::log_failure;
 use crate::worker::markers::Markers;
 
 /// Time limit for a report to the cluster or the store.
@@ -372,7 +373,7 @@ impl<'a> Session<'a> {
             let proposal = Submitted { request, command: Command::Transaction(command) };
             let sent = control.propose_in_term(term, vec![proposal], deadline).await;
             if let Err(error) = &sent {
-                tracing::debug!(%error, "progress of transactions could not be reported to the cluster");
+                log_failure!(%error, "progress of transactions could not be reported to the cluster");
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Completion::Proposed(steps, sent.map(drop))
@@ -399,7 +400,7 @@ impl<'a> Session<'a> {
         let work = async move {
             let sent = end_holds(&*store, &markers, &transactions, deadline).await;
             if let Err(error) = &sent {
-                tracing::debug!(%error, "messages of transactions could not be released or cancelled yet");
+                log_failure!(%error, "messages of transactions could not be released or cancelled yet");
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Completion::Settled(transactions, sent)
@@ -420,7 +421,7 @@ impl<'a> Session<'a> {
         let work = async move {
             let sent = store.archive(ended.clone(), deadline).and_then(|()| markers.record()).await;
             if let Err(error) = &sent {
-                tracing::debug!(%error, "ended transactions could not be archived yet");
+                log_failure!(%error, "ended transactions could not be archived yet");
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Completion::Archived(ended, sent)
@@ -463,7 +464,7 @@ impl<'a> Session<'a> {
             }
             Completion::Verified(ids, Ok(())) => self.steps.extend(ids.into_iter().map(DriverStep::Forget)),
             Completion::Verified(ids, Err(error)) => {
-                tracing::debug!(%error, "ended transactions could not be forgotten yet");
+                log_failure!(%error, "ended transactions could not be forgotten yet");
                 let again = self.ports.clock.now().plus(WRITE_TIMEOUT);
                 self.evictions.extend(ids.into_iter().map(|id| (again, id)));
             }

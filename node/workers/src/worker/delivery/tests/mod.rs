@@ -13,7 +13,6 @@ mod recovery;
 mod responses;
 mod settling;
 mod stop;
-mod store;
 mod target;
 
 use std::collections::BTreeMap;

@@ -8,13 +8,15 @@ use hub_core::control::{BreakerChange, BreakerCommand, Command, Formats, HealthC
 use hub_core::port::{Leadership, RetryScope};
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 
-use super::store::{ENDLESS, Store};
 use super::target::{Action, Target};
 use super::*;
 use crate::control_port::LeaderView;
+use crate::worker::fake_store::FakeStore;
 use crate::worker::rescheduler::{self, RetryRescheduler};
 
 const HOUR: Duration = Duration::from_secs(3_600);
+/// A service whose retries never end.
+const ENDLESS: &str = "endless";
 
 /// The rescheduler of the leading node, over the harness's queue. It ends when this is dropped.
 struct RunningRescheduler {
@@ -24,12 +26,24 @@ struct RunningRescheduler {
 
 impl RunningRescheduler {
     fn start(harness: &Harness) -> Self {
+        let queue = Arc::clone(&harness.queue);
+        let store = FakeStore {
+            on_expedite: Some(Box::new(move |target, retries, limit| {
+                if target.as_str() == ENDLESS {
+                    limit
+                } else {
+                    queue.expedite_retries(target, retries, limit)
+                }
+            })),
+            ..FakeStore::default()
+        };
+
         let leading = Leadership { term: 1, leader: Some(NODE), ready: true };
         let (leadership, seen) = watch::channel(LeaderView { leadership: leading, leaderless_since: None });
         let rescheduler = RetryRescheduler::new(rescheduler::Ports {
             state: harness.registry.subscribe(),
             leadership: seen,
-            store: Arc::new(Store(harness.queue.clone())),
+            store: Arc::new(store),
             clock: harness.clock.clone(),
         });
         let mut running = JoinSet::new();

@@ -5,9 +5,10 @@ use hub_core::id::MessageId;
 use hub_core::port::Clock as _;
 use uuid::Uuid;
 
-use super::super::tests::{DeadLetter, ports};
+use super::super::tests::ports;
 use super::*;
 use crate::clock::HubClock;
+use crate::worker::fake_store::DeadLetter;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
