@@ -73,6 +73,12 @@ impl HubClock {
     /// Once settled, it also never goes back before a time already returned; until then, a clock that was wrong at the start may
     /// be set back.
     pub fn reset(&self, samples: &[ClockSample], floor: Timestamp) -> Vec<SkewedClock> {
+        // A leader that reaches nobody has only its own wall clock, which may have jumped. All nodes would follow it for good.
+        if self.is_settled() && samples.len() < 2 {
+            self.advance_to(floor);
+            return Vec::new();
+        }
+
         let _guard = self.write_lock.lock();
         let since_boot = self.source.since_boot();
         let before = self.settled.load(Ordering::Acquire).then(|| ClockState::clone(&self.time.load()));
@@ -255,6 +261,17 @@ mod tests {
         }
         machine.jump(HOUR);
         assert_eq!(clock.wall_offset(), Duration::from_secs(3600));
+    }
+
+    #[test]
+    fn a_leader_that_reaches_nobody_does_not_follow_a_jump_of_its_wall_clock() {
+        let machine = Fake::at(START);
+        let clock = HubClock::new(machine.clone());
+        clock.reset(&samples(&[START, START, START]), Timestamp::EPOCH);
+
+        machine.jump(HOUR);
+        clock.reset(&samples(&[START + HOUR]), Timestamp::from_millis(START + 5));
+        assert_eq!(clock.moment(), Moment::without_offset(Timestamp::from_millis(START + 5)));
     }
 
     #[test]
