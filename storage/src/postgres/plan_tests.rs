@@ -23,7 +23,7 @@ use super::{
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
 
-fn statements() -> [(&'static str, &'static str); 57] {
+fn statements() -> [(&'static str, &'static str); 58] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
     [
         ("promote", PROMOTE.as_str()),
