@@ -10,14 +10,12 @@ const ADDITIONS: [SchemaChange; 3] = [
     SchemaChange {
         table: "messages",
         column: "ordering_key",
-        statements: &[
-            r#"ALTER TABLE messages ADD COLUMN ordering_key text COLLATE "C", ADD COLUMN extras text"#,
-        ],
+        statements: &[include_str!("../../../migrations/postgres-additions/v0_3_messages.sql")],
     },
     SchemaChange {
         table: "held",
         column: "ordering_key",
-        statements: &[r#"ALTER TABLE held ADD COLUMN ordering_key text COLLATE "C""#],
+        statements: &[include_str!("../../../migrations/postgres-additions/v0_3_held.sql")],
     },
     SchemaChange {
         table: "deliveries",

@@ -18,23 +18,11 @@ const MIGRATIONS: [&str; 4] = [
     include_str!("../../../migrations/sqlite/0003_backlog_bytes.sql"),
     include_str!("../../../migrations/sqlite/0004_transactions.sql"),
 ];
-/// Finds the messages that wait for a retry among those that were scheduled for later. Few messages are ever retried, so it costs
-/// the others nothing.
-const CREATE_RETRY_INDEX: &str = "CREATE INDEX IF NOT EXISTS deliveries_retry ON deliveries (target, priority, due, id) \
-     WHERE status = 'retrying'";
+/// Additions that `user_version` does not count. Each file says why.
+const CREATE_RETRY_INDEX: &str = include_str!("../../../migrations/sqlite/retry_index.sql");
 const CREATE_KEY_LOCKS: &str = include_str!("../../../migrations/sqlite/key_locks.sql");
-
-/// Adds the second copy of each key to a table of an earlier version. That version ignores the column if it opens the database
-/// again.
-const ADD_TWIN_COLUMN: &str = "ALTER TABLE idempotency ADD COLUMN twin BLOB";
-/// Adds the columns and the index of version 0.3. They are null for a plain message, and earlier versions ignore them.
-const ADD_V0_3_SCHEMA: &str = "
-    ALTER TABLE messages ADD COLUMN ordering_key TEXT;
-    ALTER TABLE messages ADD COLUMN extras TEXT;
-    ALTER TABLE deliveries ADD COLUMN ordering_key TEXT;
-    ALTER TABLE deliveries ADD COLUMN place INTEGER;
-    ALTER TABLE deliveries ADD COLUMN own_due INTEGER;
-    CREATE INDEX deliveries_key ON deliveries (target, ordering_key, place) WHERE ordering_key IS NOT NULL;";
+const ADD_TWIN_COLUMN: &str = include_str!("../../../migrations/sqlite/idempotency_twin.sql");
+const ADD_V0_3_SCHEMA: &str = include_str!("../../../migrations/sqlite/v0_3.sql");
 
 /// The `user_version` of a database that may hold data of version 0.3, so that earlier versions refuse it instead of dropping
 /// that data. No migration leads to it.
@@ -58,6 +46,8 @@ pub(super) fn options(path: &Path) -> SqliteConnectOptions {
         .create_if_missing(false)
         .busy_timeout(Duration::from_secs(5))
         .foreign_keys(false)
+        // On macOS, a plain fsync leaves the data in the cache of the disk. Other systems ignore this.
+        .pragma("fullfsync", "on")
         .statement_cache_capacity(1_024)
         .row_buffer_size(256)
         .thread_name(|id| format!("sqlite-{id}"))
@@ -152,14 +142,17 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
             .map_err(DbError::sql(during))?;
         transaction.commit().await.map_err(DbError::sql(during))?;
     }
+
     // These are no migrations, because an earlier version, which refuses a newer schema, must still be able to open the file.
     sqlx::raw_sql(CREATE_RETRY_INDEX).execute(&mut *connection).await.map_err(DbError::sql(during))?;
     sqlx::raw_sql(CREATE_KEY_LOCKS).execute(&mut *connection).await.map_err(DbError::sql(during))?;
+
     let twins =
         pragma(connection, "SELECT count(*) FROM pragma_table_info('idempotency') WHERE name = 'twin'");
     if twins.await? == 0 {
         sqlx::raw_sql(ADD_TWIN_COLUMN).execute(&mut *connection).await.map_err(DbError::sql(during))?;
     }
+
     if pragma(connection, "SELECT count(*) FROM pragma_table_info('messages') WHERE name = 'extras'").await?
         == 0
     {
