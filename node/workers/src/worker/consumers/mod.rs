@@ -26,6 +26,7 @@ pub use self::waiting::WaitingConsumers;
 use super::Registry;
 use super::dead_letter_log::{self, DeadLetterEvent};
 use super::delivery::Metrics;
+use super::failure_log::log_failure;
 use crate::lifecycle::{ShutdownTokens, Worker};
 
 /// Most bytes of content and metadata that one call receives.
@@ -111,7 +112,7 @@ impl ConsumerManager {
 
             // After a failure, whoever takes them after their leases tries again.
             if let Err(error) = self.settle_refused(&service.name, refused, deadline).await {
-                tracing::debug!(%error, "messages that no consumer may get could not be set aside");
+                log_failure!(%error, "messages that no consumer may get could not be set aside");
                 return Ok(live);
             }
             if !live.is_empty() {
@@ -288,7 +289,7 @@ impl Worker for ConsumerWorker {
             loop {
                 tokio::time::sleep(EXHAUSTED_SCAN_INTERVAL).await;
                 if let Err(error) = manager.end_exhausted().await {
-                    tracing::debug!(%error, "messages without retries left could not be made dead letters yet");
+                    log_failure!(%error, "messages without retries left could not be made dead letters yet");
                 }
             }
         };

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::sync::Notify;
 
+use crate::worker::failure_log::log_failure;
+
 /// How often the store is asked for due messages while consumers wait. It does not report retries that become due, leases that
 /// expire, or every message that other nodes accept.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -81,7 +83,7 @@ impl WaitingConsumers {
             tokio::time::sleep(POLL_INTERVAL).await;
             match queue.due_targets().await {
                 Ok(targets) => targets.iter().for_each(|target| self.on_due(target)),
-                Err(error) => tracing::debug!(%error, "the store could not say what is due for consumers"),
+                Err(error) => log_failure!(%error, "the store could not say what is due for consumers"),
             }
         }
     }
