@@ -99,13 +99,16 @@ impl Adapter {
             entries.push(self.convert_entry(entry, responder.is_some()));
             responders.push(responder);
         }
+
         let opaque = Bytes::from(state_to_proto(Some(&last), &self.membership).encode_to_vec());
         let mark = AppliedMark { index: last.index(), opaque };
         let applied = self.machine.get().apply(entries, mark).await;
         let ApplyOutput { replies, skipped } = applied.map_err(|error| self.parts.apply_error(error))?;
+
         self.parts.metrics.skipped.inc_by(skipped);
         self.parts.replicas.lock().record(self.machine.get().hashes());
         self.applied.send_replace(Some(last));
+
         for (responder, replies) in responders.into_iter().zip(replies) {
             if let Some(responder) = responder {
                 responder.send(replies);
@@ -198,6 +201,7 @@ impl RaftStateMachine<C> for Adapter {
                     None => return Ok(()),
                 },
             };
+
             let mut max_bytes = MAX_APPLY_BYTES;
             let mut bytes = payload_bytes(&first.0.payload);
             let mut batch = vec![first];
@@ -215,6 +219,7 @@ impl RaftStateMachine<C> for Adapter {
                 }
                 batch.push(next);
             }
+
             self.parts.metrics.apply_batch.observe(batch.len() as f64);
             self.apply_batch(batch).await?;
         }

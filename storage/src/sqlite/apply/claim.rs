@@ -48,16 +48,19 @@ impl Applier<'_> {
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
         self.expire_leases(MAX_EXPIRED_LEASES).await?;
+
         let mut wants: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
         for want in &claim.free_slots {
             let entry = wants.entry(want.target.clone()).or_insert((0, want.lease));
             entry.0 = entry.0.saturating_add(want.count);
         }
+
         let ClaimDue { owner, term, aging_interval, .. } = claim;
         let mut progress = ClaimProgress::new(owner, term, aging_interval, u64::MAX);
         for (target, (count, duration)) in wants {
             self.claim_for_target(&target, count, duration, &mut progress).await?;
         }
+
         self.report_grant(request, owner, term, &progress.granted);
         Ok(progress.granted)
     }

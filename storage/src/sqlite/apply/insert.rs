@@ -35,6 +35,7 @@ impl Applier<'_> {
             }
             return Ok(rejections);
         }
+
         // An atomic batch was judged as a whole. A message that stands further ahead in the queue makes the backlog look older,
         // so a second check could refuse the messages after it. Without such messages, the second check stays, so that version
         // 0.1 gets the same result.

@@ -123,16 +123,19 @@ pub(super) async fn entries(
         entry_hash: EntryHash::default(),
     };
     applier.load(&entries).await?;
+
     let mut replies = Vec::with_capacity(entries.len());
     for entry in entries {
         applier.machine.clock = applier.machine.clock.max(entry.now);
         applier.effects.term = applier.effects.term.max(entry.term);
+
         let mut entry_replies = Vec::with_capacity(entry.commands.len());
         for submitted in entry.commands {
             if !applier.machine.is_marked_v0_3 && submitted.command.stores_v0_3_data() {
                 database::mark_v0_3(connection.transaction().await?.sql()).await?;
                 applier.machine.is_marked_v0_3 = true;
             }
+
             entry_replies.push(match submitted.command {
                 Command::Insert(insert) => Reply::Inserted(applier.insert(insert).await?),
                 Command::Cancel(id) => Reply::Cancelled(applier.cancel(id, submitted.request).await?),
