@@ -38,7 +38,9 @@ impl Connection {
 
     pub(super) async fn sqlite(path: &Path) -> Result<Self, Error> {
         let lock = FileLock::open(path)?;
-        let connection = SqliteConnection::connect_with(&SqliteConnectOptions::new().filename(path)).await?;
+        // A checkpoint moves the application's commits, too, and on macOS a plain fsync would not keep them durable.
+        let options = SqliteConnectOptions::new().filename(path).pragma("fullfsync", "on");
+        let connection = SqliteConnection::connect_with(&options).await?;
         Ok(Self::Sqlite(connection, lock))
     }
 
