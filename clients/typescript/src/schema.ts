@@ -22,10 +22,7 @@ export interface components {
       id: string;
       /** @description True when an earlier request with the same key had sent it. */
       replayed?: boolean;
-      /**
-       * @description Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`.
-       * @example pending
-       */
+      /** @description Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /**
@@ -198,10 +195,7 @@ export interface components {
        * @description Counted from 1.
        */
       number: number;
-      /**
-       * @description `delivered`, `failed`, `rejected`, `not_sent`, `no_answer` or `hub_fault`.
-       * @example delivered
-       */
+      /** @description `delivered`, `failed`, `rejected`, `not_sent`, `no_answer` or `hub_fault`. */
       outcome: components["schemas"]["AttemptOutcome"] | string;
       /** @description First KiB of the answer's body, or all of a reply. */
       response: string | null;
@@ -404,10 +398,7 @@ export interface components {
       id: string;
       /** @description Messages that are delivered only if it commits. */
       messages?: string[];
-      /**
-       * @description Its current state.
-       * @example active
-       */
+      /** @description Its current state. */
       status: components["schemas"]["TransactionStatus"] | string;
       /**
        * Format: int64
@@ -487,7 +478,6 @@ export interface components {
       /**
        * @description Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it,
        *     slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand).
-       * @example done
        */
       state: components["schemas"]["BranchState"] | string;
       /**
@@ -495,10 +485,7 @@ export interface components {
        * @description Timeout of one call, in milliseconds.
        */
       timeout_ms?: number | null;
-      /**
-       * @description `prepared`, `read_only` or `no`; null until the cluster has recorded the vote.
-       * @example prepared
-       */
+      /** @description `prepared`, `read_only` or `no`; null until the cluster has recorded the vote. */
       vote: components["schemas"]["Vote"] | string | null;
       waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
@@ -510,10 +497,7 @@ export interface components {
       reason?: string | null;
       /** @description The service. */
       service: string;
-      /**
-       * @description `prepared`, `read_only` or `no`; null if the cluster does not know.
-       * @example no
-       */
+      /** @description `prepared`, `read_only` or `no`; null if the cluster does not know. */
       vote: components["schemas"]["Vote"] | string | null;
     };
     /** @description The messages for the target, from counters that may lag slightly. */
@@ -871,10 +855,7 @@ export interface components {
        *     did, and never will.
        */
       may_have_arrived: boolean;
-      /**
-       * @description `cancelled`.
-       * @example cancelled
-       */
+      /** @description `cancelled`. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /**
@@ -911,10 +892,7 @@ export interface components {
     Check: {
       /** @description Details of the result. */
       detail: string;
-      /**
-       * @description `ok`, `degraded` or `failing`.
-       * @example ok
-       */
+      /** @description `ok`, `degraded` or `failing`. */
       status: components["schemas"]["CheckStatus"] | string;
     };
     /** @description The check-backs that are due for a sender. */
@@ -1020,10 +998,7 @@ export interface components {
       error: string;
       /** @description `message_type`. */
       message_type: string;
-      /**
-       * @description `reason`.
-       * @example exhausted
-       */
+      /** @description `reason`. */
       reason: components["schemas"]["DeadReason"] | string;
       /** @description `service`. */
       service: string;
@@ -1061,10 +1036,7 @@ export interface components {
        * @description When the first of them became a dead letter.
        */
       oldest: string;
-      /**
-       * @description Why the hub gave up.
-       * @example exhausted
-       */
+      /** @description Why the hub gave up. */
       reason: components["schemas"]["DeadReason"] | string;
       /** @description The service that they were for. */
       service: string;
@@ -1088,10 +1060,7 @@ export interface components {
        * @description The message's id.
        */
       id: string;
-      /**
-       * @description Its state now: `pending` or `discarded`.
-       * @example pending
-       */
+      /** @description Its state now: `pending` or `discarded`. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /**
@@ -1110,17 +1079,11 @@ export interface components {
       message_lost?: boolean;
       /** @description Participants that did not follow the decision: settle the part of each by hand, then resolve it. */
       not_followed?: components["schemas"]["SplitView"][];
-      /**
-       * @description `committed` or `aborted`, which is final.
-       * @example committed
-       */
+      /** @description `committed` or `aborted`, which is final. */
       outcome: components["schemas"]["TransactionOutcome"] | string;
       /** @description Whether participants and messages have followed the decision. */
       phase2: components["schemas"]["Phase2"] | string;
-      /**
-       * @description Its current state.
-       * @example committed
-       */
+      /** @description Its current state. */
       status: components["schemas"]["TransactionStatus"] | string;
     };
     /**
@@ -1356,6 +1319,7 @@ export interface components {
     };
     /**
      * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
+     *     `damaged`: the node's copy of the message is damaged.
      * @enum {string}
      */
     ErrorClass:
@@ -1370,7 +1334,8 @@ export interface components {
       | "local"
       | "lease_expired"
       | "retry_after"
-      | "reply_cut";
+      | "reply_cut"
+      | "damaged";
     /**
      * @description Who changed a breaker.
      * @enum {string}
@@ -1439,8 +1404,8 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `data_loss`, `transactions_paused`, `transactions_stuck`,
-       *     `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
+       *     `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
        *     `access_denied`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
@@ -1560,10 +1525,7 @@ export interface components {
        * @description The node.
        */
       node_id: number;
-      /**
-       * @description `ok`, `degraded` or `failing`: the worst of the checks.
-       * @example ok
-       */
+      /** @description `ok`, `degraded` or `failing`: the worst of the checks. */
       status: components["schemas"]["CheckStatus"] | string;
       /** @description Its software version. */
       version: string;
@@ -1692,10 +1654,7 @@ export interface components {
        * @description Its id.
        */
       id: string;
-      /**
-       * @description Its current state.
-       * @example pending
-       */
+      /** @description Its current state. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /** @description One check of an instance. */
@@ -1763,10 +1722,7 @@ export interface components {
     };
     /** @description Why an instance gets no deliveries for a while. To end that, reset the circuit breaker. */
     InstanceRest: {
-      /**
-       * @description `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a fault of its own.
-       * @example retry_after
-       */
+      /** @description `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a fault of its own. */
       reason: components["schemas"]["RestReason"] | string;
       /**
        * Format: date-time
@@ -1877,7 +1833,7 @@ export interface components {
       target_reason?: string | null;
     };
     /**
-     * @description A job for many messages. The fields are parsed one by one, so that every mistake is reported.
+     * @description A job for many messages.
      * @example {
      *       "action": "replay",
      *       "filter": {
@@ -1944,10 +1900,7 @@ export interface components {
     JobStatus: "running" | "waiting" | "stopping" | "stopped" | "finished";
     /** @description A job. */
     JobView: {
-      /**
-       * @description What it does with each message.
-       * @example replay
-       */
+      /** @description What it does with each message. */
       action: components["schemas"]["JobAction"] | string;
       /**
        * Format: int64
@@ -2003,7 +1956,6 @@ export interface components {
       /**
        * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
        *     at that service have ended.
-       * @example running
        */
       status: components["schemas"]["JobStatus"] | string;
       /** @description Who stopped it. */
@@ -2053,10 +2005,7 @@ export interface components {
        * @description When the retry is due.
        */
       retry_at?: string | null;
-      /**
-       * @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension.
-       * @example delivered
-       */
+      /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /**
@@ -2203,10 +2152,7 @@ export interface components {
        */
       id: string;
       reply?: components["schemas"]["ReplyView"] | null;
-      /**
-       * @description Its state.
-       * @example delivered
-       */
+      /** @description Its state. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /** @description A page of messages, newest first, without their attempts. */
@@ -2280,7 +2226,6 @@ export interface components {
        * @description Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is paused),
        *     `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
        *     them).
-       * @example circuit_breaker
        */
       held_back_by?: components["schemas"]["HeldBackBy"] | string | null;
       /**
@@ -2318,10 +2263,7 @@ export interface components {
        * @description The publication that this is a copy of.
        */
       publication_id?: string | null;
-      /**
-       * @description Why it is a dead letter.
-       * @example exhausted
-       */
+      /** @description Why it is a dead letter. */
       reason?: components["schemas"]["DeadReason"] | string | null;
       reply?: components["schemas"]["ReplyView"] | null;
       /**
@@ -2338,10 +2280,7 @@ export interface components {
       schedule?: components["schemas"]["ScheduleOrigin"] | null;
       /** @description Sending service. */
       sender_service: string;
-      /**
-       * @description Its current state.
-       * @example delivered
-       */
+      /** @description Its current state. */
       status: components["schemas"]["MessageStatus"] | string;
       /** @description What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden. */
       target_reason?: string | null;
@@ -2461,15 +2400,11 @@ export interface components {
       raft_addr: string;
       /** @description Base URL of its API. */
       rest_url: string;
-      /**
-       * @description `voter` or `learner`.
-       * @example voter
-       */
+      /** @description `voter` or `learner`. */
       role: components["schemas"]["NodeRole"] | string;
       /**
        * @description Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or
        *     `require`; null if not reported yet.
-       * @example require
        */
       tls: components["schemas"]["Encryption"] | string | null;
       /** @description Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows all checks. */
@@ -2501,15 +2436,9 @@ export interface components {
        * @description The transaction.
        */
       id: string;
-      /**
-       * @description `committed` or `aborted`, which is final; null while there is no decision: wait, and ask again.
-       * @example committed
-       */
+      /** @description `committed` or `aborted`, which is final; null while there is no decision: wait, and ask again. */
       outcome: components["schemas"]["TransactionOutcome"] | string | null;
-      /**
-       * @description Its current state.
-       * @example committing
-       */
+      /** @description Its current state. */
       status: components["schemas"]["TransactionStatus"] | string;
     };
     /**
@@ -2538,10 +2467,7 @@ export interface components {
     ParticipantAnswer: {
       /** @description Why it refuses. `stale_epoch` refuses the call of a former leader. */
       reason?: string | null;
-      /**
-       * @description What it has done. Without it, the status code alone counts.
-       * @example prepared
-       */
+      /** @description What it has done. Without it, the status code alone counts. */
       state?: components["schemas"]["ParticipantState"] | string | null;
     };
     /**
@@ -2570,10 +2496,7 @@ export interface components {
       own_metadata?: {
         [key: string]: unknown;
       };
-      /**
-       * @description `prepare`, `commit` or `abort`.
-       * @example prepare
-       */
+      /** @description `prepare`, `commit` or `abort`. */
       phase: components["schemas"]["ParticipantPhase"] | string;
       /**
        * Format: uuid
@@ -2662,10 +2585,7 @@ export interface components {
       id: string;
       /** @description Always true: if the transaction cannot commit, the answer is a problem. */
       prepared: boolean;
-      /**
-       * @description Its current state.
-       * @example prepared
-       */
+      /** @description Its current state. */
       status: components["schemas"]["TransactionStatus"] | string;
     };
     /** @description The one delivery that a half-open breaker lets through. */
@@ -2688,10 +2608,7 @@ export interface components {
     };
     /** @description A problem as it is written. */
     Problem: {
-      /**
-       * @description Which bound of the target's backlog is reached: `count`, `bytes` or `age`.
-       * @example count
-       */
+      /** @description Which bound of the target's backlog is reached: `count`, `bytes` or `age`. */
       bound?: components["schemas"]["BacklogBound"] | string | null;
       /**
        * @description The stable code; `message-hub explain` shows the cause and the solution.
@@ -2743,10 +2660,7 @@ export interface components {
        * @description The transaction that the problem is about.
        */
       transaction_id?: string | null;
-      /**
-       * @description The current state of the transaction.
-       * @example aborting
-       */
+      /** @description The current state of the transaction. */
       transaction_status?: components["schemas"]["TransactionStatus"] | string | null;
       /**
        * @description A URN that ends in the code.
@@ -2972,10 +2886,7 @@ export interface components {
     RestView: {
       /** @description The instance. */
       instance: string;
-      /**
-       * @description `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a fault of its own.
-       * @example retry_after
-       */
+      /** @description `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a fault of its own. */
       reason: components["schemas"]["RestReason"] | string;
       /**
        * Format: date-time
@@ -3616,10 +3527,7 @@ export interface components {
       by: string;
       /** @description What they said about it (`Hub-Reason`), or the message that got the 410. */
       comment?: string | null;
-      /**
-       * @description `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again.
-       * @example gone
-       */
+      /** @description `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again. */
       reason: components["schemas"]["PauseReason"] | string;
       /**
        * Format: date-time
@@ -3780,10 +3688,7 @@ export interface components {
        * @description Its id.
        */
       id: string;
-      /**
-       * @description Its current state.
-       * @example pending
-       */
+      /** @description Its current state. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /** @description A participant that did not follow the decision. */
@@ -3797,10 +3702,7 @@ export interface components {
       note: string;
       /** @description The service. */
       service: string;
-      /**
-       * @description `heuristic`: it had decided otherwise on its own. `stuck`: its answers make no sense.
-       * @example heuristic
-       */
+      /** @description `heuristic`: it had decided otherwise on its own. `stuck`: its answers make no sense. */
       state: components["schemas"]["BranchState"] | string;
     };
     /**
@@ -3884,10 +3786,7 @@ export interface components {
       at: string;
       /** @description The reason, if this step was the decision. */
       reason?: string | null;
-      /**
-       * @description The state after this step.
-       * @example preparing
-       */
+      /** @description The state after this step. */
       status: components["schemas"]["TransactionStatus"] | string;
     };
     /** @description The built-in message store of one node. */
@@ -3983,10 +3882,7 @@ export interface components {
       error?: string | null;
       /** @description The test message. */
       message_id: string;
-      /**
-       * @description Its state when the wait ended.
-       * @example delivered
-       */
+      /** @description Its state when the wait ended. */
       status: components["schemas"]["MessageStatus"] | string;
     };
     /** @description A message, a saga or a transaction. The field that `kind` names has it, and a copy is in `message`. */
@@ -4136,19 +4032,13 @@ export interface components {
       id: string;
       /** @description How many messages belong to it. */
       messages: number;
-      /**
-       * @description `committed` or `aborted`, which is final; null while there is no decision.
-       * @example committed
-       */
+      /** @description `committed` or `aborted`, which is final; null while there is no decision. */
       outcome: components["schemas"]["TransactionOutcome"] | string | null;
       /** @description The caller that began it: a token's subject. */
       owner: string;
       /** @description The services that take part, in the order in which they joined. */
       participants: string[];
-      /**
-       * @description Its current state.
-       * @example committing
-       */
+      /** @description Its current state. */
       status: components["schemas"]["TransactionStatus"] | string;
       /** @description The branches that did not follow the decision: settle each by hand, then resolve it. */
       stuck: string[];
@@ -4206,19 +4096,13 @@ export interface components {
       metadata?: {
         [key: string]: unknown;
       } | null;
-      /**
-       * @description `committed` or `aborted`, which is final; null while there is no decision.
-       * @example committed
-       */
+      /** @description `committed` or `aborted`, which is final; null while there is no decision. */
       outcome: components["schemas"]["TransactionOutcome"] | string | null;
       /** @description The caller that began it: a token's subject. */
       owner: string;
       /** @description The participants, in the order in which they joined. */
       participants: components["schemas"]["BranchView"][];
-      /**
-       * @description Its current state.
-       * @example committed
-       */
+      /** @description Its current state. */
       status: components["schemas"]["TransactionStatus"] | string;
       /** @description The history, oldest first. */
       timeline: components["schemas"]["StepView"][];
@@ -4265,10 +4149,7 @@ export interface components {
     };
     /** @description A leadership that was handed over. */
     TransferView: {
-      /**
-       * @description The group.
-       * @example control
-       */
+      /** @description The group. */
       group: components["schemas"]["Group"] | string;
       /**
        * Format: int64
@@ -4360,7 +4241,6 @@ export interface components {
        *     `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
        *     `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
        *     For a participant also `transactions_resume`.
-       * @example circuit_breaker
        */
       reason: components["schemas"]["WaitReason"] | string;
       /**

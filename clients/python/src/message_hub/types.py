@@ -319,6 +319,7 @@ ErrorClass: TypeAlias = Literal[
     'lease_expired',
     'retry_after',
     'reply_cut',
+    'damaged',
 ]
 
 
@@ -1746,7 +1747,7 @@ class JobFilter(TypedDict):
 
 class JobInput(TypedDict):
     """
-    A job for many messages. The fields are parsed one by one, so that every mistake is reported.
+    A job for many messages.
     """
 
     action: JobAction
