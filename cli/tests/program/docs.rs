@@ -1,4 +1,4 @@
-//! Pages of `docs/` that must agree with the program. Two of them are made from its own tables: `HUB_WRITE_PAGES=1` writes them.
+//! Pages of `docs/` that must agree with the program. Three of them are made from its own tables: `HUB_WRITE_PAGES=1` writes them.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -7,6 +7,8 @@ use std::path::Path;
 use anyhow::Context;
 use hub_core::error::CATALOGUE;
 use hub_node::config::{KEYS, SECTIONS};
+
+use crate::surfaces::help_of;
 
 /// Compares a page of `docs/` with what it must say.
 fn check(name: &str, text: &str) -> anyhow::Result<()> {
@@ -59,6 +61,37 @@ fn every_setting() -> anyhow::Result<()> {
         }
     }
     check("settings.md", &text)
+}
+
+#[test]
+fn every_command() -> anyhow::Result<()> {
+    let mut text = String::from(
+        "# Commands\n\n\
+         `message-hub COMMAND --help` shows the options of a command. Data goes to standard output, and everything else to \
+         standard error.\n\n\
+         ## Exit codes\n\n\
+         | code | meaning |\n\
+         |---|---|\n\
+         | 0 | done |\n\
+         | 1 | tried and failed |\n\
+         | 2 | the command line or a setting is wrong |\n\
+         | 3 | refused; nothing was done |\n\
+         | 4 | the outcome is unknown: it may have been done |\n\
+         | 5 | no node was reachable |\n\
+         | 6 | only a part was done |\n\n\
+         `message-hub explain` gives the cause of an [error code](errors.md), and what to do.\n\n\
+         ## All commands\n\n\
+         | command | what it does |\n\
+         |---|---|\n",
+    );
+
+    for help in help_of(&[])?.iter().skip(1) {
+        let summary: Vec<&str> = help.text.lines().take_while(|line| !line.is_empty()).collect();
+        let emphasis = if help.command.len() == 1 { "**" } else { "" };
+        let command = help.command.join(" ");
+        writeln!(text, "| {emphasis}`{command}`{emphasis} | {} |", cell(&joined(&summary)))?;
+    }
+    check("commands.md", &text)
 }
 
 #[test]

@@ -19,29 +19,39 @@ fn default_configuration() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The help of one command.
+pub(crate) struct Help {
+    /// The words of the command, without the program's name.
+    pub(crate) command: Vec<String>,
+    pub(crate) text: String,
+}
+
 /// The help of a command and of everything under it.
-fn help_of(command: &mut Vec<String>, text: &mut String) -> anyhow::Result<usize> {
+pub(crate) fn help_of(command: &[String]) -> anyhow::Result<Vec<Help>> {
     let arguments: Vec<&str> = command.iter().map(String::as_str).chain(["--help"]).collect();
-    let help = message_hub(&arguments)?;
-    *text += &format!("$ message-hub {}\n{help}\n", arguments.join(" "));
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = listed.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("    "));
-    let names: Vec<String> =
-        names.filter_map(|line| line.split_whitespace().next()).map(ToOwned::to_owned).collect();
-    let mut count = 1;
-    for name in names.into_iter().filter(|name| name != "help") {
-        command.push(name);
-        count += help_of(command, text)?;
-        command.pop();
+    let text = message_hub(&arguments)?;
+
+    let listed = text.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let rows = listed.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("    "));
+    let names = rows.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help");
+
+    let mut all = vec![Help { command: command.to_vec(), text: text.clone() }];
+    for name in names {
+        all.extend(help_of(&[command, &[name.to_owned()]].concat())?);
     }
-    Ok(count)
+    Ok(all)
 }
 
 #[test]
 fn help() -> anyhow::Result<()> {
+    let all = help_of(&[])?;
+    assert!(all.len() > 30, "only {} commands were found", all.len());
+
     let mut text = String::new();
-    let count = help_of(&mut Vec::new(), &mut text)?;
-    assert!(count > 30, "only {count} commands were found");
+    for mut help in all {
+        help.command.push("--help".to_owned());
+        text += &format!("$ message-hub {}\n{}\n", help.command.join(" "), help.text);
+    }
     insta::assert_snapshot!(text);
     Ok(())
 }
