@@ -131,7 +131,7 @@ const SHORT: Sizes = Sizes {
     history: (480, 110, 80),
     full_volume: 400,
     soak_duration: Duration::from_secs(84),
-    soak_pace: Duration::from_secs(2),
+    soak_pace: Duration::from_secs(3),
     soak_backlog: 100,
     own_servers: false,
     all_fault_kinds: false,

@@ -1,6 +1,7 @@
 //! Calls the nodes in turn, and repeats a call at the next node as a client should.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use anyhow::Context;
 use hub_chaos_tests::client::{ApiResponse, Client};
@@ -13,11 +14,13 @@ pub(crate) struct Api {
     client: Client,
     urls: Vec<String>,
     calls: AtomicUsize,
+    backoff: Duration,
 }
 
 impl Api {
     pub(crate) fn new(cluster: &Cluster) -> anyhow::Result<Self> {
-        Ok(Self { client: cluster.client.clone(), urls: cluster.urls()?, calls: AtomicUsize::new(0) })
+        let (client, urls) = (cluster.client.clone(), cluster.urls()?);
+        Ok(Self { client, urls, calls: AtomicUsize::new(0), backoff: Duration::ZERO })
     }
 
     /// Calls only this node.
@@ -28,6 +31,11 @@ impl Api {
     /// Calls with the token and the time limit of this client.
     pub(crate) fn with_client(self, client: Client) -> Self {
         Self { client, ..self }
+    }
+
+    /// Waits at least this long before it repeats a call.
+    pub(crate) fn with_backoff(self, backoff: Duration) -> Self {
+        Self { backoff, ..self }
     }
 
     /// The base URL of the node whose turn it is.
@@ -63,7 +71,12 @@ impl Api {
         key: Option<&str>,
         body: Option<&Value>,
     ) -> anyhow::Result<ApiResponse> {
+        let mut is_repeat = false;
         wait::until(path, READY_TIMEOUT, async || {
+            if std::mem::replace(&mut is_repeat, true) {
+                tokio::time::sleep(self.backoff).await;
+            }
+
             let response = self.call_once(method.clone(), path, key, body).await?;
             let is_first_try_running = response.code() == "HUB-1205";
             anyhow::ensure!(!matches!(response.status, 503 | 504) && !is_first_try_running, "{response:?}");

@@ -142,7 +142,7 @@ impl<'a> Job<'a> {
         self.submit("/messages", &message).await?;
 
         let pause = match self.number % 40 {
-            0 => Duration::from_secs(40),
+            0 => Duration::from_secs(70),
             10 | 20 | 30 => Duration::from_secs(8),
             _ => Duration::ZERO,
         };

@@ -26,16 +26,24 @@ const CLOCK_STEPS: [i64; 6] = [-86_400, -600, -20, 20, 600, 86_400];
 
 /// Returns once the cluster has recovered from the last episode.
 pub(super) async fn inflict(stage: &mut Stage, world: &World, plan: &Plan) -> anyhow::Result<()> {
-    let mut due = Duration::from_micros(world.history.now());
-    for episode in &plan.episodes {
-        // Episodes that follow a slow one catch up. None is left out.
-        sleep(due.saturating_sub(Duration::from_micros(world.history.now())).max(CALM)).await;
-        due += episode.length;
+    let began = world.history.now();
+    let elapsed = || Duration::from_micros(world.history.now() - began);
+
+    for (number, episode) in plan.episodes.iter().enumerate() {
+        if plan.is_too_late(number, elapsed()) {
+            continue;
+        }
+
+        // Episodes that follow a slow one catch up.
+        let due = episode.length * u32::try_from(number)?;
+        sleep(due.saturating_sub(elapsed()).max(CALM)).await;
 
         // A node forgets a mismatch with its process.
         replicas::record(stage, world).await?;
         play(stage, world, episode).await.with_context(|| format!("{:?}", episode.faults))?;
     }
+
+    sleep(plan.duration.saturating_sub(elapsed())).await;
     Ok(())
 }
 

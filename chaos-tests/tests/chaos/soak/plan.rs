@@ -93,7 +93,23 @@ impl Plan {
                 episodes.push(Episode::new(&mut rng, &kinds, length, spares_first_node));
             }
         }
+
+        // The shortest run must not leave it to chance whether a leader dies or freezes.
+        for fault in episodes.iter_mut().take(NODE_FAULTS.len()).flat_map(|episode| &mut episode.faults) {
+            match fault.kind {
+                Kill | Freeze => fault.victim = Role::Leader,
+                PowerCut => fault.victim = Role::ControlLeader,
+                _ => {}
+            }
+        }
         Self { seed, duration, store, episodes }
+    }
+
+    /// Whether an episode is left out at this time, so that a slow machine ends each half of the run on time. The first round
+    /// never is.
+    pub(super) fn is_too_late(&self, number: usize, elapsed: Duration) -> bool {
+        let end = if self.episodes[number].spares_first_node { self.duration } else { self.duration / 2 };
+        number >= NODE_FAULTS.len() && elapsed > end
     }
 
     pub(super) fn kinds(&self) -> Vec<FaultKind> {
@@ -184,4 +200,15 @@ fn the_shortest_plan_has_every_kind_of_fault_and_none_alone() {
         assert_eq!(plan.kinds().len(), *kinds);
         assert!(plan.episodes.iter().all(|episode| episode.faults.len() > 1));
     }
+}
+
+#[test]
+fn a_slow_run_keeps_its_first_round_and_its_second_half() {
+    let plan = Plan::new(1, EPISODE * 28, Store::BuiltIn);
+    let kept =
+        |elapsed| (0..plan.episodes.len()).filter(|number| !plan.is_too_late(*number, elapsed)).count();
+
+    assert_eq!(kept(plan.duration / 2), 28);
+    assert_eq!(kept(plan.duration), 21);
+    assert_eq!(kept(2 * plan.duration), 7);
 }

@@ -15,10 +15,12 @@ pub(super) const NODES: usize = 3;
 
 /// Everything ages within minutes, so that deletions, purges and snapshots meet the faults.
 const SETTINGS: [&str; 5] = [
-    "messages.retention=30s",
+    // No outage may last longer: a fan-out that is repeated after it would store a deleted copy again.
+    "messages.retention=60s",
     "messages.key_retention=5m",
     "raft.log_bytes=16MiB",
-    "raft.log_age=60s",
+    // To drop old entries, a node pads its log to a whole file. Doing that every minute would be most of its work.
+    "raft.log_age=10m",
     // Nobody reaches this limit, but it makes the nodes count every message, with servers in Redis.
     "limits.caller_per_second=100000",
 ];

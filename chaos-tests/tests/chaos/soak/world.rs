@@ -33,6 +33,8 @@ pub(super) const BALANCE: i64 = 1_000_000;
 
 /// After this time, a request is repeated at the next node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Without it, the repeats of all waiting jobs would take the processors from a cluster that recovers.
+const BACKOFF: Duration = Duration::from_millis(200);
 
 pub(super) struct World {
     /// For senders and operators.
@@ -52,7 +54,8 @@ impl World {
     /// Registers all services.
     pub(super) async fn start(dir: &TestDir, cluster: &Cluster, history: Recorder) -> anyhow::Result<Self> {
         let api_of = |service| {
-            anyhow::Ok(Api::new(cluster)?.with_client(Client::new(service)?.with_timeout(REQUEST_TIMEOUT)))
+            let client = Client::new(service)?.with_timeout(REQUEST_TIMEOUT);
+            anyhow::Ok(Api::new(cluster)?.with_client(client).with_backoff(BACKOFF))
         };
         let api = api_of(SENDER)?;
         let mut consumers = HashMap::new();
