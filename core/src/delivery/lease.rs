@@ -50,11 +50,11 @@ impl Ack {
         self.attempt.is_some_and(|attempt| attempt < current)
     }
 
-    /// Whether it also delivers a dead letter with this reason. A consumer may finish its work after the last lease has expired.
-    /// Only an ack that names its attempt does so, which keeps the change behind the formats of version 0.4.
+    /// Whether it also delivers a dead letter that has had `attempts`, and ended with `error`: a consumer may finish its work after
+    /// the last lease has expired. Only an ack that names its attempt does so, which keeps this behind the formats of version 0.4.
     #[must_use]
-    pub fn delivers_dead_letter(&self, reason: Option<&str>) -> bool {
-        self.attempt.is_some() && reason == Some(DeadReason::Exhausted.as_str())
+    pub fn delivers_dead_letter(&self, attempts: u32, error: Option<&str>) -> bool {
+        self.attempt.is_some_and(|attempt| attempt <= attempts) && error == Some(LEASE_EXPIRED_ERROR)
     }
 
     /// The row of the attempt that it ends.

@@ -26,7 +26,7 @@ pub(super) const LOCK_DELIVERY: &str = "SELECT d.status, d.retry_count, d.may_ha
      FROM deliveries d WHERE d.id = $1 FOR UPDATE";
 pub(super) const LOCK_MESSAGE: &str = "SELECT m.status, m.may_have_arrived OR EXISTS (SELECT FROM attempts a \
       WHERE a.id = $1 AND a.outcome NOT IN ('not_sent', 'hub_fault')) AS may_have_arrived, m.last_request, \
-     m.dead_reason, m.ordering_key IS NOT NULL AS has_ordering_key, \
+     m.attempt, m.error_message, m.ordering_key IS NOT NULL AS has_ordering_key, \
      hub_millis(m.expires_at) AS expires_at, hub_millis(hub_now()) AS now FROM messages m WHERE m.id = $1 FOR UPDATE";
 
 /// Removes a claim whose lease has expired; it is unknown what its owner did. `$2` is the [`ClockOffset`], and `$3` the
@@ -110,7 +110,8 @@ struct LockedMessage {
     status: Status,
     may_have_arrived: bool,
     last_request: Option<Uuid>,
-    dead_reason: Option<String>,
+    attempt: u32,
+    error: Option<String>,
     has_ordering_key: bool,
     expired: bool,
     clock_offset: ClockOffset,
@@ -297,7 +298,8 @@ async fn lock_rows(
         status: row::status(&message, "status")?,
         may_have_arrived: row::get(&message, "may_have_arrived")?,
         last_request: row::get(&message, "last_request")?,
-        dead_reason: row::get(&message, "dead_reason")?,
+        attempt: row::count(&message, "attempt")?,
+        error: row::get(&message, "error_message")?,
         has_ordering_key: row::get(&message, "has_ordering_key")?,
         expired: row::optional_time(&message, "expires_at")?
             .is_some_and(|end| end <= clock_offset.to_cluster_time(database_now)),
@@ -350,7 +352,8 @@ async fn apply(
             Ok(CommandOutcome::Moved(next))
         }
         Command::AckDeadLetter(ack) => {
-            if status != Status::DeadLetter || !ack.delivers_dead_letter(rows.dead_reason.as_deref()) {
+            if status != Status::DeadLetter || !ack.delivers_dead_letter(rows.attempt, rows.error.as_deref())
+            {
                 return Ok(CommandOutcome::Conflict(status));
             }
             let deliver = status_change(ACK_DEAD_LETTER, Status::Delivered, names)

@@ -13,6 +13,7 @@ use super::{CaseResult, Failure, Harness, MAX_BACKLOG, ensure, ensure_eq};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const REJECTED: SettleOutcome = SettleOutcome::Dead(DeadReason::Rejected);
+const EXHAUSTED: SettleOutcome = SettleOutcome::Dead(DeadReason::Exhausted);
 
 impl Harness {
     fn strict(&self, number: u64) -> Result<NewMessage, Failure> {
@@ -95,8 +96,9 @@ pub(super) async fn an_ack_after_the_last_lease_delivers_the_dead_letter_and_fre
     let behind = harness.accept(harness.strict(2)?).await?.id;
     harness.take_one(TARGET).await?;
     harness.advance(LEASE).await?;
-    harness.take_and_settle(SettleOutcome::Dead(DeadReason::Exhausted)).await?;
-    ensure_eq!(harness.get(dead).await?.status, Status::DeadLetter, "before the ack");
+    harness.take_and_settle(EXHAUSTED).await?;
+    let refusal = [AckOutcome::Conflict(Status::DeadLetter)];
+    ensure_eq!(harness.ack_attempt(dead, 7).await?, refusal, "the ack of an attempt that never was");
 
     let ack = Ack { attempt: Some(1), reply: Some("42".into()), ..Ack::new(dead) };
     let outcomes = harness.consumers.ack(vec![ack.clone(), ack], harness.deadline()).await?;
@@ -107,9 +109,8 @@ pub(super) async fn an_ack_after_the_last_lease_delivers_the_dead_letter_and_fre
     ensure_eq!((record.status, reply), (Status::Delivered, Some("42")), "after the ack");
     ensure_eq!((record.dead_reason, record.error_message), (None, None), "its failure");
 
-    ensure_eq!(harness.take_and_settle(REJECTED).await?, behind, "the next head");
-    let refusal = [AckOutcome::Conflict(Status::DeadLetter)];
-    ensure_eq!(harness.ack_attempt(behind, 1).await?, refusal, "the ack of a rejected message");
+    ensure_eq!(harness.take_and_settle(EXHAUSTED).await?, behind, "the next head");
+    ensure_eq!(harness.ack_attempt(behind, 1).await?, refusal, "the ack of one whose lease did not expire");
     let backlog = harness.backlog(TARGET).await?;
     ensure_eq!((backlog.depth, backlog.delivered_total, backlog.dead_letters), (1, 1, 1), "the counters");
     Ok(())

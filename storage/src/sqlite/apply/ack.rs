@@ -50,8 +50,10 @@ impl Applier<'_> {
     fn ack_dead_letter(&mut self, ack: Ack) -> AckOutcome {
         let (id, clock) = (ack.message, self.clock());
         let Some(cached) = self.set.get_mut(id) else { return AckOutcome::NotFound };
-        let Some(state) =
-            cached.state.as_mut().filter(|state| ack.delivers_dead_letter(state.dead_reason.as_deref()))
+        let Some(state) = cached
+            .state
+            .as_mut()
+            .filter(|state| ack.delivers_dead_letter(state.attempt, state.error.as_deref()))
         else {
             return AckOutcome::Conflict(Status::DeadLetter);
         };
