@@ -27,6 +27,10 @@ mod watch;
 
 pub(super) use erase::erase_one;
 
+/// What a cancel, a confirm or a discard shows.
+const OUTCOME_COLUMNS: [Column; 3] =
+    [("id", "/id"), ("status", "/status"), ("may have arrived", "/may_have_arrived")];
+
 /// Send, receive, look up, list and cancel messages.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -98,8 +102,7 @@ impl Cancel {
     async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
         if let Some(id) = self.id {
             let response = client.send(Call::delete(format!("/api/v1/messages/{id}"))).await?;
-            let columns = [("id", "/id"), ("status", "/status"), ("may have arrived", "/may_have_arrived")];
-            return output.item(&response.body, &columns);
+            return output.item(&response.body, &OUTCOME_COLUMNS);
         }
         let filter = JobFilter { status: self.status.clone(), ..self.choice.to_filter(JobKind::Messages) };
         let options = &self.options;
@@ -297,7 +300,7 @@ fn show_accepted(output: Output, response: &Answer) -> Result<(), Failure> {
 /// Ends the wait of a held message.
 async fn resolve_held(client: &Client, output: Output, id: MessageId, how: &str) -> Result<(), Failure> {
     let response = client.send(Call::post(format!("/api/v1/messages/{id}/{how}"))).await?;
-    output.item(&response.body, &[("id", "/id"), ("status", "/status")])
+    output.item(&response.body, &OUTCOME_COLUMNS)
 }
 
 /// Shows a message with its attempts. The JSON formats print the node's own text, with all that a newer node adds.

@@ -1654,6 +1654,8 @@ export interface components {
        * @description Its id.
        */
       id: string;
+      /** @description `true` after a discard if the store has lost writes since the message was accepted: it may have been released and delivered. */
+      may_have_arrived?: boolean;
       /** @description Its current state. */
       status: components["schemas"]["MessageStatus"] | string;
     };

@@ -14,7 +14,7 @@ use crate::time::Timestamp;
 /// Why a job leaves a message alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exclusion {
-    /// It was held, and never released.
+    /// It was held, and is not known to have been released.
     Unreleased,
     /// Its `expires_at` has passed.
     Expired,
@@ -116,7 +116,7 @@ impl Exclusion {
     #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {
-            Self::Unreleased => "never released by the sender or the transaction",
+            Self::Unreleased => "no record of a release by the sender or the transaction",
             Self::Expired => "past the expiry that the sender has set",
             Self::Saga => "part of a saga, which would not know the new message",
             Self::SagaStep => "part of a saga, which waits for it; abort the saga, or cancel by id",

@@ -29,8 +29,10 @@ pub enum ResendError {
     /// Its saga would not know the new message.
     #[error("the message belongs to a saga, which alone can send it again: see `message-hub sagas get {0}`")]
     Saga(SagaId),
-    /// It was held, and never released.
-    #[error("neither its sender nor its transaction released the message, so its target must not get it")]
+    /// It was held, and is not known to have been released.
+    #[error(
+        "the hub has no record that its sender or its transaction released the message, so its target must not get it"
+    )]
     Unreleased,
     /// Its content is gone.
     #[error("the content of the message was erased, so it cannot be sent again")]

@@ -117,7 +117,8 @@ async fn apply_decision(
         let status =
             if record.status == Status::Held { end_hold(hub, caller, id, end).await? } else { record.status };
         if is_applied(status) {
-            Ok(Json(HeldView { id, status }))
+            let may_have_arrived = status == Status::Cancelled && hub.view.current().may_have_lost_writes(id);
+            Ok(Json(HeldView { id, status, may_have_arrived }))
         } else {
             Err(conflict(id, status, description))
         }

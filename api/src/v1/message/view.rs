@@ -148,6 +148,10 @@ pub struct HeldView {
     /// Its current state.
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
+    /// `true` after a discard if the store has lost writes since the message was accepted: it may have been released and delivered.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub may_have_arrived: bool,
 }
 
 /// A JSON answer, with a header for its consistency.

@@ -21,8 +21,8 @@ struct LostWork {
     uncommitted: String,
     /// A message that was delivered. The standby has it as pending.
     delivered: String,
-    /// Another one. The standby has it as held, until it expires.
-    released: String,
+    /// Two others. The standby has them as held.
+    released: [String; 2],
 }
 
 #[test]
@@ -73,7 +73,8 @@ async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<Lo
     let plain = json!({ "target_service": "audit", "message_type": "plain", "content": 1 });
     api.post("/messages", &plain).await?;
     let held = json!({ "target_service": "archive", "message_type": "held", "content": 1, "check": { "path": "/check" } });
-    let held = message_path(&api.post("/messages?hold=true", &held).await?.body)?;
+    let hold = async || message_path(&api.post("/messages?hold=true", &held).await?.body);
+    let released = [hold().await?, hold().await?];
     postgres.exec(&["ha", "stop-standby"]).await?;
 
     let charge = consume(api, "billing", "do").await?;
@@ -81,13 +82,16 @@ async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<Lo
     consume(api, "billing", "undo").await?;
     reaches(api, &saga, "compensated").await?;
 
-    api.call(Method::POST, &format!("{held}/confirm"), None).await?.success()?;
+    for message in &released {
+        api.call(Method::POST, &format!("{message}/confirm"), None).await?.success()?;
+        consume(api, "archive", "held").await?;
+    }
 
     let committed = begin(api).await?;
     commit(api, &committed).await?.success()?;
     Ok(LostWork {
         delivered: consume(api, "audit", "plain").await?,
-        released: consume(api, "archive", "held").await?,
+        released,
         charge,
         committed,
         uncommitted: begin(api).await?,
@@ -151,9 +155,13 @@ async fn no_delivery_is_denied(api: &Api, postgres: &Server, lost: &LostWork) ->
     let cancelled = api.call(Method::DELETE, &lost.delivered, None).await?.success()?;
     anyhow::ensure!(cancelled.body["may_have_arrived"] == true, "{cancelled:?}");
 
+    let [discarded, expiring] = &lost.released;
+    let discarded = api.call(Method::POST, &format!("{discarded}/discard"), None).await?.success()?;
+    anyhow::ensure!(discarded.body["may_have_arrived"] == true, "{discarded:?}");
+
     postgres.sql("UPDATE held SET expires_at = now() - interval '1 minute' WHERE target = 'archive'").await?;
-    reaches(api, &lost.released, "expired").await?;
-    let expired = api.get(&lost.released).await?;
+    reaches(api, expiring, "expired").await?;
+    let expired = api.get(expiring).await?;
     anyhow::ensure!(expired["error_message"] == "release_unknown", "{expired}");
     Ok(())
 }

@@ -1711,6 +1711,7 @@ class HeldView(TypedDict):
     """
 
     id: str
+    may_have_arrived: NotRequired[bool]
     status: MessageStatus | str
 
 
