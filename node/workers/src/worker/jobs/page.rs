@@ -101,7 +101,7 @@ impl PageRunner<'_> {
         match self.apply_action(item).await {
             Ok(outcome) => Some(outcome),
             Err(error @ (StoreError::TooLarge { .. } | StoreError::Corrupt(_))) => {
-                tracing::warn!(job = %self.job.id, message = %item.id, %error, "a job left out a message");
+                tracing::warn!(job = %self.job.id, message_id = %item.id, %error, "a job left out a message");
                 Some(ItemOutcome::Failed)
             }
             Err(error) => {
@@ -211,7 +211,7 @@ impl PageRunner<'_> {
             return Ok(ItemOutcome::Skipped);
         };
         if let Err(denial) = enforce(ports.state.borrow().resend_denial(&old.message), &ports.stats) {
-            tracing::warn!(job = %self.job.id, message = %id, %denial, "a job could not send a message again");
+            tracing::warn!(job = %self.job.id, message_id = %id, %denial, "a job could not send a message again");
             return Ok(ItemOutcome::Failed);
         }
 
@@ -220,7 +220,7 @@ impl PageRunner<'_> {
         let mut new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
             Ok(new) => new,
             Err(errors) => {
-                tracing::warn!(job = %self.job.id, message = %id, ?errors, "a job could not send a message again");
+                tracing::warn!(job = %self.job.id, message_id = %id, ?errors, "a job could not send a message again");
                 return Ok(ItemOutcome::Failed);
             }
         };

@@ -178,7 +178,7 @@ impl<'a> CheckBacks<'a> {
     /// Without a clear response, the message stays held. Logs a response only if it differs from the last one.
     fn retry_later(&mut self, held: &HeldMessage, revision: u64, response: CallResult) {
         if self.undecided.get(&held.id).is_none_or(|last| last.response != response) {
-            tracing::warn!(message = %held.id, sender = %held.sender, answer = ?response, "a held message is waiting for its sender's decision");
+            tracing::warn!(message_id = %held.id, sender = %held.sender, answer = ?response, "a held message is waiting for its sender's decision");
         }
         let mut backoff = self.last_attempt(held).map_or(RETRY_BACKOFF, |last| last.backoff);
         let due = self.ports.clock.now().plus(backoff.next_delay());
