@@ -19,15 +19,14 @@ fn is_child() -> bool {
 }
 
 /// Starts a shell with `script`, in which `"$@"` runs the test of this name again.
-fn rerun_in_shell(script: &str, test: &str) -> Child {
+fn rerun_in_shell(script: &str, test: &str) -> io::Result<Child> {
     Command::new("/bin/sh")
         .args(["-c", script, "sh"])
-        .arg(std::env::current_exe().unwrap())
+        .arg(std::env::current_exe()?)
         .args(["--exact", &format!("tests::{test}"), "--nocapture"])
         .env(IS_CHILD, "1")
         .stdout(Stdio::piped())
         .spawn()
-        .unwrap()
 }
 
 #[test]
@@ -42,7 +41,8 @@ fn the_fallback_kills_a_process_whose_parent_was_killed() {
         return;
     }
 
-    let mut parent = rerun_in_shell(r#""$@" & wait"#, "the_fallback_kills_a_process_whose_parent_was_killed");
+    let mut parent =
+        rerun_in_shell(r#""$@" & wait"#, "the_fallback_kills_a_process_whose_parent_was_killed").unwrap();
     let mut lines = BufReader::new(parent.stdout.take().unwrap()).lines().map(Result::unwrap);
     let was_watching = lines.any(|line| line.ends_with("watching"));
     parent.kill().unwrap();
@@ -62,7 +62,7 @@ async fn both_notice_whether_hangup_is_ignored() {
         return;
     }
 
-    let child = rerun_in_shell(r#"trap '' HUP; exec "$@""#, "both_notice_whether_hangup_is_ignored");
+    let child = rerun_in_shell(r#"trap '' HUP; exec "$@""#, "both_notice_whether_hangup_is_ignored").unwrap();
     let output = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
     assert!(output.contains("noticed\n"), "{output}");
 }
