@@ -188,7 +188,10 @@ def test_a_follower_that_cannot_store_its_snapshot(tmp_path: Path) -> None:
 
 
 def test_a_replica_that_has_lost_a_row(tmp_path: Path) -> None:
-    with cluster(tmp_path, [{}, {}]) as (leader, follower), watching(tmp_path / "watching", [follower]) as watcher:
+    with (
+        cluster(tmp_path, [{}, {}]) as (leader, follower),
+        watching(tmp_path / "watching", [follower]) as watcher,
+    ):
         command(leader, "services", "register", "search", f"http://{nowhere()}")
         message = {"sender_service": "shop", "target_service": "search", "message_type": "made", "content": 1}
         headers = {"Content-Type": "application/json", "Idempotency-Key": "once"}
