@@ -15,7 +15,7 @@ use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{ProposeError, StateMachine, Submitted};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::core::Core;
 use super::proposal::{Proposal, ProposalOutcome, QueueItem};
@@ -26,6 +26,8 @@ use crate::type_config::{C, EntryBytes, LeaderId, OnComplete};
 const SHED_INTERVAL: Duration = Duration::from_millis(250);
 /// How long commands that can wait are held back, so that others can share their entry.
 const LINGER: Duration = Duration::from_millis(10);
+/// How long later entries wait for the result of a stamper's first command. A refusal comes at once; a commit may take long.
+const FIRST_COMMAND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of an entry: the 4 MiB that a client may send at once, and the metadata of up to 1,000 messages.
 pub(super) const MAX_ENTRY_SIZE: usize = 5 << 20;
 
@@ -221,9 +223,9 @@ impl<M: StateMachine> Core<M> {
         leader: LeaderId,
         mut permit: Option<OwnedSemaphorePermit>,
     ) {
-        if let Some(first) = self.stamper.as_ref().and_then(|stamper| stamper.first_command(leader.term)) {
-            // If this entry is lost, so are the later ones of its term.
-            self.write(leader, encode_batch(self.clock.now(), &[first]), drop).await;
+        if let Err(refusal) = self.write_first_command(leader).await {
+            let in_flight = InFlightEntry { core: Arc::clone(self), submitted, callers, _permit: permit };
+            return in_flight.complete(Err(refusal));
         }
 
         let entry = self.stamp(leader, &mut submitted);
@@ -241,6 +243,34 @@ impl<M: StateMachine> Core<M> {
             } else {
                 Box::pin(self.submit(submitted, vec![caller], leader, permit.take())).await;
             }
+        }
+    }
+
+    /// Writes the stamper's first command, if it has one. openraft refuses entries until a quorum has confirmed a new or thawed
+    /// leader, and then takes those of the same term. So after a refusal, nothing may be written before the command's next try.
+    async fn write_first_command(self: &Arc<Self>, leader: LeaderId) -> Result<(), ClientWriteError<C>> {
+        let Some(first) = self.stamper.as_ref().and_then(|stamper| stamper.first_command(leader.term)) else {
+            return Ok(());
+        };
+
+        let first = [first];
+        let entry = encode_batch(self.clock.now(), &first);
+        let (refused, refusal) = oneshot::channel();
+        let core = Arc::clone(self);
+        let end = move |result: ClientWriteResult<C>| {
+            if let Err(error) = result
+                && matches!(classify_write_error(&error), WriteFailure::NotWritten(_))
+            {
+                core.abandon(&first);
+                drop(refused.send(error));
+            }
+        };
+        self.write(leader, entry, end).await;
+
+        // If the entry is in the log and gets lost, so do the later ones of its term.
+        match tokio::time::timeout(FIRST_COMMAND_TIMEOUT, refusal).await {
+            Ok(Ok(refusal)) => Err(refusal),
+            Ok(Err(_)) | Err(_) => Ok(()),
         }
     }
 

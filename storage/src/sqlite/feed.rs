@@ -408,9 +408,14 @@ impl Stamper<Command> for Feed {
     fn abandoned(&self, proposals: &[Submitted<Command>]) {
         let mut free = Vec::new();
         for proposal in proposals {
-            let Command::Insert(insert) = &proposal.command else { continue };
-            for claim in insert.items.iter().filter_map(|item| item.claim.as_ref()) {
-                free.extend(self.state.lock().cancel_reservation(claim.message, claim.term));
+            match &proposal.command {
+                Command::Insert(insert) => {
+                    for claim in insert.items.iter().filter_map(|item| item.claim.as_ref()) {
+                        free.extend(self.state.lock().cancel_reservation(claim.message, claim.term));
+                    }
+                }
+                Command::ExtendLeases(_) => self.state.lock().extended_term = 0,
+                _ => {}
             }
         }
         self.release_slots(free);
