@@ -19,7 +19,7 @@ use super::world::World;
 use crate::support::metric;
 
 /// The least time without a fault before each episode.
-const CALM: Duration = Duration::from_secs(2);
+const MIN_EPISODE_GAP: Duration = Duration::from_secs(2);
 const NETWORK_DELAY: Duration = Duration::from_millis(25);
 /// In seconds. Each is more than the cluster tolerates.
 const CLOCK_STEPS: [i64; 6] = [-86_400, -600, -20, 20, 600, 86_400];
@@ -36,7 +36,7 @@ pub(super) async fn inflict(stage: &mut Stage, world: &World, plan: &Plan) -> an
 
         // Episodes that follow a slow one catch up.
         let due = episode.length * u32::try_from(number)?;
-        sleep(due.saturating_sub(elapsed()).max(CALM)).await;
+        sleep(due.saturating_sub(elapsed()).max(MIN_EPISODE_GAP)).await;
 
         // A node forgets a mismatch with its process.
         replicas::record(stage, world).await?;
