@@ -219,7 +219,7 @@ impl<M: StateMachine> Group<M> {
     /// Set while this node's replica differs from another, and no majority agrees with it.
     #[must_use]
     pub fn divergence(&self) -> Option<Divergence> {
-        self.core.divergence()
+        *self.core.divergence.borrow()
     }
 
     /// The [snapshot](StateMachine::snapshot) of this node's state machine.
@@ -351,7 +351,7 @@ impl<M: StateMachine> Core<M> {
         self.tasks.spawn(fast_failover::run(Arc::clone(self)));
         self.tasks.spawn(Batcher::new(Arc::clone(self), items).run());
         self.tasks.spawn(log_purge::run(Arc::clone(self)));
-        self.tasks.spawn(replicas::step_down_while_outvoted(Arc::clone(self)));
+        self.tasks.spawn(replicas::watch_divergence(Arc::clone(self)));
         let core = Arc::downgrade(self);
         let handle = self.log.clone();
         let delay = self.options.log.mark_delay;

@@ -12,20 +12,24 @@ use hub_core::replica::{Divergence, ReplicaHash, ReplicaReport};
 use super::core::Core;
 use crate::proto as pb;
 
-/// How often an outvoted node checks whether it leads.
-const STEP_DOWN_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a node whose replica differs checks whether it still does, and whether it leads.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs in the background, and hands over the leadership while this node is outvoted.
-pub(super) async fn step_down_while_outvoted<M: StateMachine>(core: Arc<Core<M>>) {
+pub(super) async fn watch_divergence<M: StateMachine>(core: Arc<Core<M>>) {
     let mut divergence = core.divergence.subscribe();
-    while divergence.wait_for(|found| found.is_some_and(|found| found.is_outvoted)).await.is_ok() {
-        if core.leading().is_some()
+    while divergence.wait_for(Option::is_some).await.is_ok() {
+        // The other node may have been removed. If it was the last one, no report follows.
+        let is_outvoted = core.update_divergence().is_some_and(|found| found.is_outvoted);
+
+        if is_outvoted
+            && core.leading().is_some()
             && let Err(error) = core.transfer_local(None, core.clock.instant() + TRANSFER_TIMEOUT).await
         {
             tracing::warn!(group = %core.options.name, %error, "this node still leads, although its replica differs");
         }
-        tokio::time::sleep(STEP_DOWN_INTERVAL).await;
+        tokio::time::sleep(RECHECK_INTERVAL).await;
     }
 }
 
@@ -36,22 +40,22 @@ impl<M: StateMachine> Core<M> {
         Some(pb::ReplicaReport { index: hash.index, hash: hash.value, confirmed_until })
     }
 
-    pub(super) fn divergence(&self) -> Option<Divergence> {
-        let status = self.status();
-        self.replicas.lock().divergence(self.transport.node(), &status.voters)
-    }
-
     pub(super) fn handle_replica_report(&self, node: NodeId, report: pb::ReplicaReport) {
         let pb::ReplicaReport { index, hash, confirmed_until } = report;
         let report = ReplicaReport { hash: ReplicaHash { index, value: hash }, confirmed_until };
+
+        if self.replicas.lock().compare(node, report) {
+            self.metrics.replica_checks.inc();
+        }
+        self.update_divergence();
+    }
+
+    /// Judges the comparisons by the current members, and publishes the result.
+    fn update_divergence(&self) -> Option<Divergence> {
         let status = self.status();
 
         let mut replicas = self.replicas.lock();
-        if replicas.compare(node, report) {
-            self.metrics.replica_checks.inc();
-        }
         replicas.retain_peers(|node| status.has_member(node));
-
         let divergence = replicas.divergence(self.transport.node(), &status.voters);
         self.metrics.replicas_differ.set(divergence.is_some().into());
 
@@ -59,6 +63,7 @@ impl<M: StateMachine> Core<M> {
         if before.map(|found| found.is_outvoted) != divergence.map(|found| found.is_outvoted) {
             log_change(&status.group, divergence);
         }
+        divergence
     }
 }
 

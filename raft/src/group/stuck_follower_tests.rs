@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::FutureExt;
 use hub_core::id::{NodeId, RequestId};
 use hub_core::port::{Clock, Replicator, Submitted};
-use hub_core::replica::Divergence;
+use hub_core::replica::ReplicaHash;
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use prometheus::Registry;
 use uuid::Uuid;
@@ -13,6 +14,7 @@ use uuid::Uuid;
 use super::Group;
 use crate::config::GroupOptions;
 use crate::network::GroupEndpoint;
+use crate::proto as pb;
 use crate::state_machine::MemoryOptions;
 use crate::testing::{FakeFollower, SystemClock, TEST_TIMEOUT, transport, wait_until};
 use crate::toy::{Set, Toy};
@@ -25,12 +27,23 @@ async fn gets_a_copy_once_the_log_has_grown_too_large_but_not_of_a_replica_that_
     let (follower, there) = transport(2).await;
     let stuck = Arc::new(FakeFollower::default());
     follower.inner.register(&"toys".into(), Arc::clone(&stuck) as Arc<dyn GroupEndpoint>);
-    let mut options = GroupOptions::new("toys", dir.path().join("toys"));
-    options.checkpoint_every = 50;
-    (options.log.chunk_bytes, options.log.max_bytes) = (10_000, 50_000);
-    let (machine, _) = MemoryOptions { dir: dir.path().join("state") }.build::<Toy>().unwrap();
-    let group = Group::open(options, machine, &leader, None, &Registry::new()).await.unwrap();
+    let (voter, voter_address) = transport(3).await;
+    let open = async |transport, name: &str| {
+        let mut options = GroupOptions::new("toys", dir.path().join(name).join("toys"));
+        options.checkpoint_every = 50;
+        (options.log.chunk_bytes, options.log.max_bytes) = (10_000, 50_000);
+        let state = MemoryOptions { dir: dir.path().join(name).join("state") };
+        let (machine, _) = state.build::<Toy>().unwrap();
+        Group::open(options, machine, transport, None, &Registry::new()).await.unwrap()
+    };
+    let (group, other) = (open(&leader, "leader").await, open(&voter, "voter").await);
+    other.core.raft.allow_elections(false);
     group.initialize(&here).await.unwrap();
+    let set_voters = async |voters: &[u64]| {
+        let change = || ChangeMembers::ReplaceAllVoters(voters.iter().copied().collect());
+        wait_until("the change", async || group.core.raft.change_membership(change()).await.is_ok()).await;
+        wait_until("its commit", async || group.status().voters.len() == voters.len()).await;
+    };
     let set = async |number: u128| {
         let command = Set::Key("key".to_owned(), "x".repeat(4_000));
         let proposal = Submitted { request: RequestId(Uuid::from_u128(number)), command };
@@ -38,15 +51,19 @@ async fn gets_a_copy_once_the_log_has_grown_too_large_but_not_of_a_replica_that_
     };
     set(0).await;
     group.core.raft.add_learner(2, NodeAddr { addr: there }).await.unwrap();
+    group.core.raft.add_learner(3, NodeAddr { addr: voter_address }).await.unwrap();
+    set_voters(&[1, 3]).await;
 
-    group.core.divergence.send_replace(Some(Divergence { node: NodeId(3), index: 1, is_outvoted: false }));
+    group.core.replicas.lock().record(&[ReplicaHash { index: 1, value: 1 }]);
+    group.core.handle_replica_report(NodeId(3), pb::ReplicaReport { index: 1, hash: 2, confirmed_until: 0 });
     for number in 1..200 {
         set(number).await;
     }
     wait_until("a refusal", async || format!("{:?}", group.catching_up()).contains("replica differs")).await;
     assert!(stuck.snapshot_received.notified().now_or_never().is_none());
 
-    group.core.divergence.send_replace(None);
+    // No report follows the removal of the last other voter.
+    set_voters(&[1]).await;
     tokio::time::timeout(TEST_TIMEOUT, stuck.snapshot_received.notified()).await.unwrap();
     let mut metrics = group.core.raft.metrics();
     let purged = async {
@@ -57,5 +74,7 @@ async fn gets_a_copy_once_the_log_has_grown_too_large_but_not_of_a_replica_that_
     tokio::time::timeout(TEST_TIMEOUT, purged).await.unwrap();
     leader.shutdown().await;
     follower.shutdown().await;
+    voter.shutdown().await;
     group.shutdown().await;
+    other.shutdown().await;
 }
