@@ -43,6 +43,35 @@ CREATE TABLE replica_hash (
     checksum INTEGER NOT NULL
 ) STRICT;
 
+-- Takes the new idempotency keys instead of `idempotency`. `seq` is that of the key's message, so rows are only appended, and
+-- expire from the start. A key is in at most one row of the two tables.
+CREATE TABLE idempotency_log (
+    seq         INTEGER PRIMARY KEY,
+    caller      TEXT    NOT NULL,
+    key         TEXT    NOT NULL,
+    fingerprint BLOB    NOT NULL,
+    message     BLOB    NOT NULL,
+    accepted_at INTEGER NOT NULL,
+    stored_at   INTEGER NOT NULL,
+    twin        BLOB    NOT NULL
+) STRICT;
+
+-- Its index: for a range of rows, a filter of their keys, and a hash table. Each node chooses its own ranges.
+CREATE TABLE idempotency_generations (
+    first_seq    INTEGER PRIMARY KEY,
+    last_seq     INTEGER NOT NULL,
+    bucket_count INTEGER NOT NULL,
+    checksum     INTEGER NOT NULL,
+    filter       BLOB    NOT NULL
+) STRICT;
+CREATE TABLE idempotency_buckets (
+    first_seq INTEGER NOT NULL,
+    number    INTEGER NOT NULL,
+    checksum  INTEGER NOT NULL,
+    entries   BLOB    NOT NULL,
+    PRIMARY KEY (first_seq, number)
+) STRICT, WITHOUT ROWID;
+
 -- Only for a copy that waits for a backfill, which has neither a transaction nor a path. `place` is the `seq` of its message.
 ALTER TABLE held ADD COLUMN topic TEXT;
 ALTER TABLE held ADD COLUMN subscriber TEXT;

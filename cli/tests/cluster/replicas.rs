@@ -68,7 +68,7 @@ async fn a_node_whose_replica_has_diverged_is_named_and_does_not_lead_until_it_i
     nodes[2].stop().await;
     let database = nodes[2].folder.join("messages/db/messages-0.db");
     let mut database = SqliteConnection::connect(&format!("sqlite://{}", database.display())).await?;
-    assert_eq!(sqlx::query("DELETE FROM idempotency").execute(&mut database).await?.rows_affected(), 1);
+    assert_eq!(sqlx::query("DELETE FROM idempotency_log").execute(&mut database).await?.rows_affected(), 1);
     database.close().await?;
     nodes[2].restart().await?;
 

@@ -39,7 +39,8 @@ pub struct FreeSlots {
 /// Signals from the queue to the dispatcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueSignal {
-    /// These are already claimed for this node (a slot was free when they were accepted).
+    /// These are already claimed for this node (a slot was free when they were accepted, or when the head of their ordering key was
+    /// settled).
     Claimed(Vec<Claimed>),
     /// The target has, or may have, a message that is due now and not claimed.
     Due(ServiceName),

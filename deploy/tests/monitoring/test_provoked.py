@@ -203,7 +203,7 @@ def test_a_replica_that_has_lost_a_row(tmp_path: Path) -> None:
             # A list commits what the node has applied.
             command(follower, "messages", "list")
             with closing(sqlite3.connect(follower.data / "messages/db/messages-0.db")) as database, database:
-                return database.execute("DELETE FROM idempotency").rowcount == 1
+                return database.execute("DELETE FROM idempotency_log").rowcount == 1
 
         until("the follower has lost the key", lose_key)
         urllib.request.urlopen(request, timeout=30).close()

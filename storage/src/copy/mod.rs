@@ -44,9 +44,8 @@ pub async fn run(
         batch = next?;
     }
     let mut keys = source.keys_from(target.progress().keys_read).await?;
-    while let Some(last) = keys.last() {
-        let after = (last.caller.clone(), last.key.clone());
-        let (written, next) = tokio::join!(target.write_keys(&keys), source.keys_after(&after));
+    while !keys.is_empty() {
+        let (written, next) = tokio::join!(target.write_keys(&keys), source.next_keys());
         written?;
         report_progress(&target.progress());
         keys = next?;

@@ -9,7 +9,7 @@ use super::error::DbError;
 use super::table::deliveries::{self, DeliveryRow};
 use super::table::idempotency::{self, KeyRow, ScopedKey};
 use super::table::messages::{self, PendingInsert, RowUpdate};
-use super::table::{archive, attempts, audit, held};
+use super::table::{archive, attempts, audit, held, idempotency_log};
 
 /// The rows of one write.
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub(super) struct ChangeSet {
     pub(super) closed: Vec<MessageId>,
     pub(super) attempts: Vec<(MessageId, Attempt)>,
     pub(super) keys: Vec<(ScopedKey, KeyRow)>,
+    /// Expired keys that are used again, and get another row.
+    pub(super) replaced_keys: Vec<(ScopedKey, KeyRow)>,
     pub(super) audits: Vec<hub_core::audit::Record>,
     /// Messages that are no longer held.
     pub(super) ended_holds: Vec<MessageId>,
@@ -43,7 +45,7 @@ impl ChangeSet {
         deliveries::delete(connection, &self.closed).await?;
         deliveries::upsert(connection, &self.open).await?;
         attempts::upsert(connection, &self.attempts).await?;
-        idempotency::upsert(connection, &self.keys).await?;
+        write_keys(connection, self.keys, self.replaced_keys).await?;
         audit::insert(connection, &self.audits).await?;
         // In this order, because a new message may already have been released.
         held::insert(connection, &holds).await?;
@@ -51,4 +53,19 @@ impl ChangeSet {
         held::delete(connection, &self.ended_holds).await?;
         archive::insert(connection, &self.archived).await
     }
+}
+
+async fn write_keys(
+    connection: &mut SqliteConnection,
+    keys: Vec<(ScopedKey, KeyRow)>,
+    replaced: Vec<(ScopedKey, KeyRow)>,
+) -> Result<(), DbError> {
+    let (logged, old): (Vec<_>, Vec<_>) = keys.into_iter().partition(|(_, row)| row.seq.is_some());
+    idempotency::upsert(connection, &old).await?;
+    idempotency_log::insert(connection, &logged).await?;
+
+    let logged: Vec<_> = replaced.iter().filter_map(|(_, row)| row.seq).collect();
+    let old: Vec<_> = replaced.into_iter().filter(|(_, row)| row.seq.is_none()).map(|(key, _)| key).collect();
+    idempotency::delete(connection, &old).await?;
+    idempotency_log::delete(connection, &logged).await
 }

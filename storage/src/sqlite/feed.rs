@@ -146,6 +146,11 @@ impl Feed {
         self.formats.get_or_init(|| formats);
     }
 
+    /// The delivery slots of this node.
+    pub(super) fn slots(&self) -> &dyn DeliverySlots {
+        &*self.slots
+    }
+
     /// The fair queue of the targets, while this node leads.
     pub(super) const fn fair_queue(&self) -> &SharedFairQueue {
         &self.fair_queue
@@ -236,6 +241,20 @@ impl Feed {
     pub(super) fn register_claim(&self, request: RequestId, term: u64) -> PendingClaim<'_> {
         self.state.lock().claim_requests.insert(request, ClaimRequest { term, ..ClaimRequest::default() });
         PendingClaim { feed: self, request }
+    }
+
+    /// Signals claims that the store has made itself, each with a reserved slot. Releases them if their term has ended.
+    pub(super) fn hand_over(&self, claimed: Vec<Claimed>) {
+        let mut state = self.state.lock();
+        let (valid, late): (Vec<_>, Vec<_>) =
+            claimed.into_iter().partition(|one| state.ended_term < one.claim.term);
+        state.claimed.extend(valid);
+        state.unused.extend(late.iter().map(|one| one.claim.clone()));
+        drop(state);
+
+        self.release_slots(late.into_iter().map(|one| one.message.target).collect());
+        self.signal_ready.notify_one();
+        self.unused_ready.notify_one();
     }
 
     fn abandon_claim(&self, request: RequestId) {

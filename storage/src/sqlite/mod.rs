@@ -18,6 +18,7 @@ mod error;
 mod export;
 mod feed;
 mod folder;
+mod idempotency;
 mod machine;
 mod pin;
 mod read;

@@ -1,9 +1,12 @@
 //! Crashes and copies: the data on disk is either intact, or reported as damaged.
 
+mod correlation;
 mod damage;
 mod erasure;
 mod history;
+mod idempotency;
 mod scan;
+mod successors;
 mod working_set;
 
 use std::path::Path;
@@ -67,6 +70,55 @@ async fn close(mut machine: SqliteMachine) {
 async fn apply(machine: &mut SqliteMachine, indexes: std::ops::RangeInclusive<u64>) {
     let last = *indexes.end();
     machine.apply(indexes.map(entry).collect(), mark(last)).await.unwrap();
+}
+
+/// Applies the commands as the next entry.
+async fn run(machine: &mut SqliteMachine, commands: impl IntoIterator<Item = Command>) -> Vec<Reply> {
+    run_at(machine, Duration::ZERO, commands).await
+}
+
+/// The same, this long after [`NOW`].
+async fn run_at(
+    machine: &mut SqliteMachine,
+    later: Duration,
+    commands: impl IntoIterator<Item = Command>,
+) -> Vec<Reply> {
+    let index = machine.applied().index + 1;
+    let submit = |command| Submitted { request: RequestId(Uuid::from_u128(index.into())), command };
+    let commands = commands.into_iter().map(submit).collect();
+
+    let entry = Entry { index, term: 1, now: Timestamp::from_millis(NOW).plus(later), commands };
+    machine.apply(vec![entry], mark(index)).await.unwrap().remove(0)
+}
+
+/// The first entry of a leader after the upgrade to 0.4.
+async fn upgrade(machine: &mut SqliteMachine) {
+    run(machine, [Command::ExtendLeases(Duration::ZERO)]).await;
+}
+
+fn message(index: u64) -> NewMessage {
+    plain_message(
+        id(index),
+        "sender".parse().unwrap(),
+        "target".parse().unwrap(),
+        Timestamp::from_millis(NOW),
+    )
+}
+
+fn insert(messages: impl IntoIterator<Item = NewMessage>) -> Command {
+    Command::Insert(Insert::new(messages.into_iter().map(Item::from).collect(), false, BacklogLimits::NONE))
+}
+
+/// Runs SQL on the database of a running machine.
+async fn execute(machine: &SqliteMachine, text: &str) {
+    let mut paused = machine.writer().pause().await.unwrap();
+    sqlx::raw_sql(sqlx::AssertSqlSafe(text.to_owned())).execute(paused.connection()).await.unwrap();
+}
+
+async fn count(machine: &SqliteMachine, table: &str) -> i64 {
+    let mut paused = machine.writer().pause().await.unwrap();
+    let query = sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}"));
+    sqlx::query_scalar(query).fetch_one(paused.connection()).await.unwrap()
 }
 
 /// The messages with these indexes, as far as they exist.

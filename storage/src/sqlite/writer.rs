@@ -29,9 +29,11 @@ use super::changes::ChangeSet;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
+use super::idempotency::IdempotencyIndex;
 use super::recount::recount;
 use super::spool::Spool;
 use super::table;
+use super::table::idempotency::{KeyRow, ScopedKey};
 use super::table::retention::Retention;
 use super::vacuum::{FreeBytes, Vacuum};
 use super::wal_checkpoint::WalCheckpointer;
@@ -77,6 +79,7 @@ pub(super) struct State {
     mark: AppliedMark,
     machine: MachineState,
     set: WorkingSet,
+    idempotency: IdempotencyIndex,
     transaction: Option<OpenTransaction>,
     applied_batches: Arc<AtomicU64>,
     /// Set during each step. If it stays set, the step has failed or was cancelled, and the state in memory may differ from the
@@ -107,6 +110,7 @@ impl Writer {
         let mut connection = database::open_writer(path).await?;
         let (mark, mut machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut machine).await?;
+        let idempotency = IdempotencyIndex::load(&mut connection).await?;
         let vacuum = Vacuum::new(free_bytes);
         vacuum.measure(&mut connection).await?;
         let applied_batches = Arc::<AtomicU64>::default();
@@ -116,6 +120,7 @@ impl Writer {
             mark,
             machine,
             set: WorkingSet::new(cache),
+            idempotency,
             transaction: None,
             applied_batches: Arc::clone(&applied_batches),
             poisoned: false,
@@ -181,8 +186,15 @@ impl Writer {
 
     /// Whether any message for the target is waiting without a claim.
     pub(super) async fn has_waiting(&self, target: &ServiceName) -> bool {
+        self.state.lock().await.machine.has_waiting(target)
+    }
+
+    /// The target of each of these messages that has an ordering key, if other messages wait for that target. Knows only the
+    /// messages in the working set.
+    pub(super) async fn targets_of_heads(&self, ids: &[MessageId]) -> Vec<ServiceName> {
         let state = self.state.lock().await;
-        state.machine.backlog.get(target).is_some_and(|counters| counters.depth > counters.in_flight)
+        let heads = ids.iter().filter_map(|id| state.set.delivery(*id)).filter(|row| row.position.is_some());
+        heads.map(|row| &row.target).filter(|target| state.machine.has_waiting(target)).cloned().collect()
     }
 
     /// The state with everything that was applied, committed or not. Fails if an earlier step did not end.
@@ -208,6 +220,15 @@ impl Writer {
     /// What counts towards the limits of a target's backlog. Forces no commit.
     pub(super) async fn load(&self, target: &ServiceName) -> Result<BacklogSize, DbError> {
         Ok(self.lock().await?.machine.load(target))
+    }
+
+    /// Those of the idempotency keys that are stored, expired or not. Forces no commit.
+    pub(super) async fn find_keys(&self, keys: &[ScopedKey]) -> Result<HashMap<ScopedKey, KeyRow>, DbError> {
+        let state = self.lock().await?;
+        let mut found = state.idempotency.find(self.connection.lock().await?.sql(), keys).await?;
+
+        found.extend(keys.iter().filter_map(|key| Some((key.clone(), *state.set.keys.get(key)?))));
+        Ok(found)
     }
 
     /// The dead letters that lock ordering keys, by target.
@@ -444,8 +465,9 @@ impl State {
         let commands = entries.iter().flat_map(|entry| &entry.commands);
         let (count, bytes) = commands
             .fold((0, 0), |(count, bytes), submitted| (count + 1, bytes + submitted.command.size_hint()));
-        let Self { connection, machine, set, .. } = self;
-        let (replies, mut effects) = apply::entries(connection, machine, set, node, entries).await?;
+        let Self { connection, machine, set, idempotency, .. } = self;
+        let (replies, mut effects) =
+            apply::entries(connection, machine, set, idempotency, node, entries).await?;
 
         // A reader would have to commit first, so read the messages to deliver here. Each is in the set, so none is left over.
         for grant in &mut effects.granted {
@@ -534,6 +556,7 @@ impl PausedWriter {
     pub(super) async fn swap(&mut self, other: &mut Self) -> Result<(), DbError> {
         self.state.spool = Weak::new();
         std::mem::swap(&mut self.state.machine, &mut other.state.machine);
+        std::mem::swap(&mut self.state.idempotency, &mut other.state.idempotency);
 
         let Session { connection, checkpointer, vacuum, .. } = &mut *self.session;
         std::mem::swap(connection, &mut other.session.connection);
@@ -550,6 +573,7 @@ impl PausedWriter {
         let mut connection = database::open_writer(path).await?;
         (state.mark, state.machine) = table::machine::read_state(&mut connection).await?;
         recount(&mut connection, &mut state.machine).await?;
+        state.idempotency = IdempotencyIndex::load(&mut connection).await?;
         session.vacuum.measure(&mut connection).await?;
         Ok(std::mem::replace(session.sql(), connection))
     }

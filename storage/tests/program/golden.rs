@@ -211,6 +211,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("replay", Command::Replay(id(2))),
         ("discard", Command::Discard(id(3))),
         ("claim", Command::Claim(claim.clone())),
+        (
+            "claim_next",
+            Command::ClaimNext(ClaimDue { aging_interval: Duration::from_secs(600), ..claim.clone() }),
+        ),
         ("claim_v2", Command::Claim(ClaimDue { aging_interval: Duration::from_secs(600), ..claim })),
         ("settle", Command::Settle(settlements())),
         ("sweep", Command::Sweep(sweep)),
@@ -337,7 +341,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
-        "set_key_retention" | "trim_history" => "0.4.0",
+        "claim_next" | "set_key_retention" | "trim_history" => "0.4.0",
         "ack"
         | "acked"
         | "claim_one"

@@ -122,12 +122,13 @@ struct Replica {
 }
 
 fn tiny_caches() -> impl Strategy<Value = CacheLimits> {
-    (0_usize..4, 1_usize..5, 0_usize..5, 0_u64..100).prop_map(
-        |(delayed_changes, write_threshold, clean_messages, clean_bytes)| CacheLimits {
+    (0_usize..4, 1_usize..5, 0_usize..5, 0_u64..100, 1_usize..5).prop_map(
+        |(delayed_changes, write_threshold, clean_messages, clean_bytes, unsealed_keys)| CacheLimits {
             delayed_changes,
             write_threshold,
             clean_messages,
             clean_bytes,
+            unsealed_keys,
         },
     )
 }

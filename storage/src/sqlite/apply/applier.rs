@@ -19,6 +19,7 @@ use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
 use crate::sqlite::error::DbError;
+use crate::sqlite::idempotency::IdempotencyIndex;
 use crate::sqlite::table::backlog::Counters;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease, TargetKey, UNREPORTED_ERROR};
 use crate::sqlite::table::messages::RowUpdate;
@@ -74,6 +75,7 @@ pub(super) struct Applier<'a> {
     pub(super) connection: &'a WriteConnection,
     pub(super) machine: &'a mut MachineState,
     pub(super) set: &'a mut WorkingSet,
+    pub(super) idempotency: &'a mut IdempotencyIndex,
     pub(super) node: NodeId,
     pub(super) effects: Effects,
     /// The ordering keys that have gained or lost a message in the current entry.
@@ -324,6 +326,11 @@ impl MachineState {
         {
             waiting.exact = false;
         }
+    }
+
+    /// Whether any message for the target waits without a claim.
+    pub(in crate::sqlite) fn has_waiting(&self, target: &ServiceName) -> bool {
+        self.backlog.get(target).is_some_and(|counters| counters.depth > counters.in_flight)
     }
 
     /// The targets with messages that wait without a claim.

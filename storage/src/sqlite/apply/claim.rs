@@ -48,14 +48,35 @@ impl Applier<'_> {
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
         self.expire_leases(MAX_EXPIRED_LEASES).await?;
+        self.claim_due(&claim, request).await
+    }
 
+    pub(super) async fn claim_next(
+        &mut self,
+        claim: ClaimDue,
+        request: RequestId,
+    ) -> Result<Vec<GrantedClaim>, DbError> {
+        self.promote_heads().await?;
+        let granted = self.claim_due(&claim, request).await?;
+
+        for want in &claim.free_slots {
+            self.retract_due(&want.target).await?;
+        }
+        Ok(granted)
+    }
+
+    async fn claim_due(
+        &mut self,
+        claim: &ClaimDue,
+        request: RequestId,
+    ) -> Result<Vec<GrantedClaim>, DbError> {
         let mut wants: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
         for want in &claim.free_slots {
             let entry = wants.entry(want.target.clone()).or_insert((0, want.lease));
             entry.0 = entry.0.saturating_add(want.count);
         }
 
-        let ClaimDue { owner, term, aging_interval, .. } = claim;
+        let ClaimDue { owner, term, aging_interval, .. } = *claim;
         let mut progress = ClaimProgress::new(owner, term, aging_interval, u64::MAX);
         for (target, (count, duration)) in wants {
             self.claim_for_target(&target, count, duration, &mut progress).await?;
@@ -89,6 +110,19 @@ impl Applier<'_> {
         }
         self.report_grant(request, owner, term, &granted);
         granted
+    }
+
+    /// Does not signal a target whose due messages are all claimed by now. The dispatcher would spend an entry on finding nothing.
+    async fn retract_due(&mut self, target: &ServiceName) -> Result<(), DbError> {
+        if !self.effects.due.contains(target) {
+            return Ok(());
+        }
+
+        let first = self.machine.first_due(self.connection, self.set, target).await?;
+        if first.is_none_or(|first| first > self.clock()) {
+            self.effects.due.remove(target);
+        }
+        Ok(())
     }
 
     /// Passes granted claims to the delivery queue, if they are for this node.

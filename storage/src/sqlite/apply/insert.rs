@@ -171,7 +171,7 @@ impl Applier<'_> {
         let Item { message, claim, virtual_time } = item;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
-        self.store_key(&message);
+        self.store_key(&message, seq);
         let response = accepted(&message, message.created_at, false);
         self.update_counters(&message.target, |counters| counters.accepted_total += 1);
         // A held message has no delivery row, and does not count towards a backlog.
@@ -181,7 +181,7 @@ impl Applier<'_> {
             self.discard(dead, RequestId(message.id.0));
         }
 
-        self.set.insert(response.id, CachedMessage::new(seq, message, delivery));
+        self.set.insert(response.id, CachedMessage::new(seq, message, delivery, self.is_v0_4()));
         self.mark_dirty(response.id);
         response
     }
@@ -190,7 +190,7 @@ impl Applier<'_> {
     fn accept_as_dead_letter(&mut self, message: NewMessage) -> Accepted {
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
-        self.store_key(&message);
+        self.store_key(&message, seq);
         let status = Status::DeadLetter;
         let dead_reason = Some(DeadReason::BacklogFull.as_str().into());
         let error = Some(BACKLOG_FULL_ERROR.into());
@@ -207,7 +207,7 @@ impl Applier<'_> {
             counters.dead_letters += 1;
         });
         let response = Accepted { status, ..accepted(&message, message.created_at, false) };
-        let mut cached = CachedMessage::new(seq, message, None);
+        let mut cached = CachedMessage::new(seq, message, None, self.is_v0_4());
         cached.state = Some(state);
         cached.update = Some(update);
         self.set.insert(response.id, cached);
@@ -264,18 +264,24 @@ impl Applier<'_> {
         delivery
     }
 
-    fn store_key(&mut self, message: &NewMessage) {
+    fn store_key(&mut self, message: &NewMessage, seq: i64) {
         let Some(key) = &message.idempotency else { return };
         let name = scoped_key(key);
         let row = KeyRow {
+            seq: self.is_v0_4().then_some(seq),
             fingerprint: key.fingerprint,
             message: message.id,
             accepted_at: message.created_at,
             stored_at: self.clock(),
         };
         self.entry_hash.add("key", message.id, 0);
-        self.set.keys.insert(name.clone(), row);
-        self.set.new_keys.push(name);
+
+        let expired = self.set.keys.insert(name.clone(), row);
+        if self.is_v0_4() {
+            self.idempotency.insert(&name, seq);
+            self.set.replaced_keys.extend(expired.map(|expired| (name.clone(), expired)));
+        }
+        self.set.new_keys.push((name, row));
     }
 }
 

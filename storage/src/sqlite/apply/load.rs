@@ -14,7 +14,7 @@ use crate::sqlite::column;
 use crate::sqlite::command::Command;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries;
-use crate::sqlite::table::idempotency::{self, ScopedKey, scoped_key};
+use crate::sqlite::table::idempotency::{ScopedKey, scoped_key};
 use crate::sqlite::table::messages::MessageState;
 
 /// Only delivery rows, which are enough to settle, expedite or claim.
@@ -80,6 +80,7 @@ impl ReadSet {
                     reads.messages.extend(fresh);
                 }
                 Command::Claim(_)
+                | Command::ClaimNext(_)
                 | Command::Take { .. }
                 | Command::ExtendLeases(_)
                 | Command::Sweep(_)
@@ -109,7 +110,7 @@ impl Applier<'_> {
         let max_id = self.max_id().await?;
         messages.retain(|id| *id <= max_id && self.set.get(*id).is_none_or(|cached| cached.state.is_none()));
         deliveries.retain(|id| *id <= max_id && self.set.get(*id).is_none());
-        keys.retain(|name| !self.set.keys.contains_key(name));
+        keys.retain(|name| !self.set.keys.contains_key(name) && self.idempotency.may_contain(name));
         if messages.is_empty() && deliveries.is_empty() && keys.is_empty() {
             return Ok(());
         }
@@ -120,7 +121,7 @@ impl Applier<'_> {
                 self.set.cache_delivery(delivery);
             }
         }
-        self.set.keys.extend(idempotency::find(session.sql(), &keys).await?);
+        self.set.keys.extend(self.idempotency.find(session.sql(), &keys).await?);
         Ok(())
     }
 

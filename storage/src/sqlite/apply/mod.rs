@@ -35,6 +35,7 @@ use self::hash::EntryHash;
 use super::command::{Command, Item, Reply};
 use super::database;
 use super::error::DbError;
+use super::idempotency::IdempotencyIndex;
 use super::write_connection::WriteConnection;
 
 pub(super) use applier::MachineState;
@@ -108,6 +109,7 @@ pub(super) async fn entries(
     connection: &WriteConnection,
     machine: &mut MachineState,
     set: &mut WorkingSet,
+    idempotency: &mut IdempotencyIndex,
     node: NodeId,
     entries: Vec<Entry<Command>>,
 ) -> Result<(Vec<Vec<Reply>>, Effects), DbError> {
@@ -115,6 +117,7 @@ pub(super) async fn entries(
         connection,
         machine,
         set,
+        idempotency,
         node,
         effects: Effects::default(),
         touched_keys: BTreeSet::new(),
@@ -143,6 +146,9 @@ pub(super) async fn entries(
                 Command::Discard(id) => Reply::DeadLetter(applier.discard(id, submitted.request)),
                 Command::Settle(all) => Reply::Settled(applier.settle(all).await?),
                 Command::Claim(claim) => Reply::Claimed(applier.claim(claim, submitted.request).await?),
+                Command::ClaimNext(claim) => {
+                    Reply::Claimed(applier.claim_next(claim, submitted.request).await?)
+                }
                 Command::ClaimOne(claim) => Reply::Claimed(applier.claim_by_id(claim, submitted.request)),
                 Command::Take { take, aging_interval } => {
                     Reply::Claimed(applier.take(take, aging_interval).await?)
@@ -196,6 +202,10 @@ pub(super) async fn entries(
         applier.promote_heads().await?;
         applier.roll_hash(entry.index);
         replies.push(entry_replies);
+    }
+
+    if applier.idempotency.unsealed_keys() >= applier.set.limits.unsealed_keys {
+        applier.idempotency.seal(connection.transaction().await?.sql()).await?;
     }
     Ok((replies, applier.effects))
 }

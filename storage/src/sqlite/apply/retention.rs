@@ -13,7 +13,7 @@ use crate::sqlite::command::{Insert, Item, TrimHistory};
 use crate::sqlite::database;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::retention::{self, Retention};
-use crate::sqlite::table::{idempotency, messages, tombstones};
+use crate::sqlite::table::{messages, tombstones};
 
 static SELECT_FINISHED: LazyLock<BulkStatement> = LazyLock::new(|| {
     let head = "SELECT m.seq AS seq, m.id AS id FROM messages m INDEXED BY messages_id \
@@ -58,7 +58,7 @@ impl Applier<'_> {
 
         // The set may hold keys that a sweep has deleted. A longer retention would revive them, but only on this node.
         let cached: Vec<_> = self.set.keys.keys().cloned().collect();
-        self.set.keys = idempotency::find(self.connection.lock().await?.sql(), &cached).await?;
+        self.set.keys = self.idempotency.find(self.connection.lock().await?.sql(), &cached).await?;
         Ok(())
     }
 
@@ -92,9 +92,16 @@ impl Applier<'_> {
     }
 
     async fn store_retention(&mut self, value: Retention) -> Result<(), DbError> {
+        let is_upgrade = self.machine.retention.replace(value).is_none();
+        if is_upgrade {
+            // These are the last keys that go into the old table.
+            self.flush().await?;
+        }
+
         let mut session = self.connection.transaction().await?;
-        if self.machine.retention.replace(value).is_none() {
+        if is_upgrade {
             database::add_v0_4_schema(session.sql()).await?;
+            self.idempotency.check_old_table(session.sql()).await?;
         }
         retention::write(session.sql(), value).await
     }

@@ -16,7 +16,7 @@ use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::messages::{PUBLICATION_IS_FINISHED, SELECT_PRUNABLE};
-use crate::sqlite::table::{deliveries, erasures, release_places, tombstones};
+use crate::sqlite::table::{deliveries, erasures, idempotency, release_places, tombstones};
 
 static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
     format!(
@@ -25,10 +25,6 @@ static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
         deliveries::select_all()
     )
 });
-
-const PRUNE_KEYS: &str = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT i.caller, i.key \
-     FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?1 \
-     ORDER BY i.stored_at, i.caller, i.key LIMIT +?2)";
 
 /// Ids begin with the time.
 const PRUNE_AUDIT: &str =
@@ -176,14 +172,15 @@ impl Applier<'_> {
     }
 
     async fn prune_keys(&mut self, before: Timestamp, limit: u32) -> Result<usize, DbError> {
-        let done = sqlx::query(PRUNE_KEYS)
-            .bind(before.as_millis())
-            .bind(limit)
-            .execute(self.connection.transaction().await?.sql())
-            .await
-            .map_err(DbError::sql("deleting old idempotency keys"))?;
+        let mut session = self.connection.transaction().await?;
+        let mut count = idempotency::prune(session.sql(), before, limit).await?;
+        if self.is_v0_4() {
+            let rest = limit - u32::try_from(count).unwrap_or(limit);
+            count += self.idempotency.prune(session.sql(), before, rest).await?;
+            self.idempotency.check_old_table(session.sql()).await?;
+        }
 
-        self.entry_hash.add_count("deleted keys", done.rows_affected());
-        Ok(usize::try_from(done.rows_affected()).unwrap_or(usize::MAX))
+        self.entry_hash.add_count("deleted keys", count);
+        Ok(usize::try_from(count).unwrap_or(usize::MAX))
     }
 }

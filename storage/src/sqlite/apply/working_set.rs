@@ -32,11 +32,19 @@ pub struct CacheLimits {
     pub clean_messages: usize,
     /// Maximum size of those.
     pub clean_bytes: u64,
+    /// With this many idempotency keys that are indexed only in memory, it is time to write their index. A start reads those keys.
+    pub unsealed_keys: usize,
 }
 
 impl Default for CacheLimits {
     fn default() -> Self {
-        Self { delayed_changes: 8_192, write_threshold: 256, clean_messages: 8_192, clean_bytes: 4 << 20 }
+        Self {
+            delayed_changes: 8_192,
+            write_threshold: 256,
+            clean_messages: 8_192,
+            clean_bytes: 4 << 20,
+            unsealed_keys: 1 << 18,
+        }
     }
 }
 
@@ -46,6 +54,8 @@ pub(super) struct CachedMessage {
     pub(super) seq: i64,
     /// The message as it was accepted; `None` if it was read from the database, or written while it had no delivery row.
     pub(super) accepted: Option<Arc<NewMessage>>,
+    /// Whether its correlation id is written [with its span](crate::sqlite::table::correlation).
+    has_span: bool,
     /// `None` when only its delivery row was needed.
     pub(super) state: Option<MessageState>,
     /// Changes only through the set, which indexes it.
@@ -64,9 +74,9 @@ pub(super) struct CachedMessage {
 
 impl CachedMessage {
     /// A message that the database does not have yet.
-    pub(super) fn new(seq: i64, message: NewMessage, delivery: Option<DeliveryRow>) -> Self {
+    pub(super) fn new(seq: i64, message: NewMessage, delivery: Option<DeliveryRow>, has_span: bool) -> Self {
         let state = Some(MessageState::new(&message));
-        Self { seq, accepted: Some(Arc::new(message)), state, delivery, ..Self::default() }
+        Self { seq, accepted: Some(Arc::new(message)), has_span, state, delivery, ..Self::default() }
     }
 
     /// A message as the database has it.
@@ -94,7 +104,12 @@ impl CachedMessage {
         let update = self.update.take();
         match self.unwritten().cloned() {
             // A message that has already ended is inserted with its end.
-            Some(message) => changes.inserts.push(PendingInsert { seq: self.seq, message, update }),
+            Some(message) => changes.inserts.push(PendingInsert {
+                seq: self.seq,
+                message,
+                has_span: self.has_span,
+                update,
+            }),
             None => changes.updates.extend(update),
         }
         if let Some(row) = &self.delivery {
@@ -115,10 +130,10 @@ impl CachedMessage {
 /// What the set holds is newer than the database, or equal to it.
 #[derive(Default)]
 pub(in crate::sqlite) struct WorkingSet {
-    limits: CacheLimits,
+    pub(super) limits: CacheLimits,
     messages: HashMap<MessageId, Box<CachedMessage>>,
     pub(super) indexes: CachedIndexes,
-    pub(super) keys: HashMap<ScopedKey, KeyRow>,
+    pub(in crate::sqlite) keys: HashMap<ScopedKey, KeyRow>,
     /// No message in the database has a greater id; `None` until it is looked up. Ids begin with the time, so this shows that
     /// a message is new.
     pub(super) max_id: Option<MessageId>,
@@ -131,7 +146,8 @@ pub(in crate::sqlite) struct WorkingSet {
     dirty: VecDeque<(MessageId, Timestamp)>,
     /// How many of them no longer wait.
     writable: usize,
-    pub(super) new_keys: Vec<ScopedKey>,
+    pub(super) new_keys: Vec<(ScopedKey, KeyRow)>,
+    pub(super) replaced_keys: Vec<(ScopedKey, KeyRow)>,
     pub(super) audits: Vec<hub_core::audit::Record>,
     pub(super) archived: Vec<ArchiveEntry>,
 }
@@ -155,7 +171,7 @@ impl WorkingSet {
     }
 
     /// The delivery row of a message, if it is open and in the set.
-    pub(super) fn delivery(&self, id: MessageId) -> Option<&DeliveryRow> {
+    pub(in crate::sqlite) fn delivery(&self, id: MessageId) -> Option<&DeliveryRow> {
         self.get(id)?.delivery()
     }
 
@@ -259,9 +275,9 @@ impl WorkingSet {
 
     /// Takes the changes that no longer wait. The caller must write them before anything reads the database.
     pub(in crate::sqlite) fn take_writable(&mut self) -> ChangeSet {
-        let keys = self.new_keys.drain(..).filter_map(|key| self.keys.get(&key).map(|row| (key, *row)));
         let mut changes = ChangeSet {
-            keys: keys.collect(),
+            keys: std::mem::take(&mut self.new_keys),
+            replaced_keys: std::mem::take(&mut self.replaced_keys),
             audits: std::mem::take(&mut self.audits),
             archived: std::mem::take(&mut self.archived),
             ..ChangeSet::default()

@@ -40,6 +40,7 @@ const KIND_SET_KEY_RETENTION: Kind = 118;
 const KIND_EXTEND_LEASES: Kind = 119;
 const KIND_ERASE: Kind = 120;
 const KIND_RECORD_COPY: Kind = 121;
+const KIND_CLAIM_NEXT: Kind = 122;
 
 /// What can be proposed to the `messages` group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +55,9 @@ pub enum Command {
     Discard(MessageId),
     /// Claim due messages for a node.
     Claim(ClaimDue),
+    /// Like `Claim`, but also finds the heads of ordering keys that its own entry has freed. It ends no expired lease, whose result
+    /// may still wait to be written. Answers `Claimed`. Needs the formats of version 0.4.
+    ClaimNext(ClaimDue),
     /// Claim one message for a node, if it is due. Answers `Claimed`. Needs the formats of version 0.3.
     ClaimOne(ClaimOne),
     /// Claim due messages for a consumer. Answers `Claimed`. Needs the formats of version 0.3.
@@ -282,6 +286,7 @@ impl codec::Command for Command {
                 Envelope::required(KIND_CLAIM, 1, &wire::ClaimDueV1::of(claim))
             }
             Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
+            Self::ClaimNext(claim) => Envelope::required(KIND_CLAIM_NEXT, 1, &wire::ClaimDueV2::of(claim)),
             Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &wire::ClaimOneV1::of(claim)),
             Self::Take { take, aging_interval } => {
                 Envelope::required(KIND_TAKE, 1, &wire::TakeV1::of(take, *aging_interval))
@@ -339,6 +344,7 @@ impl codec::Command for Command {
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
             (KIND_CLAIM, 1) => Self::Claim(wire::decode_claim_v1(body)?),
             (KIND_CLAIM, 2) => Self::Claim(wire::decode_claim(body)?),
+            (KIND_CLAIM_NEXT, 1) => Self::ClaimNext(wire::decode_claim(body)?),
             (KIND_CLAIM_ONE, 1) => Self::ClaimOne(wire::decode_claim_one(body)?),
             (KIND_SETTLE, 1) => Self::Settle(wire::decode_settle(body)?),
             (KIND_SETTLE, 2) => Self::Settle(wire::decode_settle_v2(body)?),
@@ -372,7 +378,7 @@ impl codec::Command for Command {
             Self::Settle(all) => all.iter().map(settlement_size).sum(),
             Self::Ack(acks) => acks.iter().map(|ack| 32 + ack.reply.as_deref().map_or(0, str::len)).sum(),
             Self::Take { .. } | Self::RecordCopy { .. } => 128,
-            Self::Claim(claim) => 64 + 64 * claim.free_slots.len(),
+            Self::Claim(claim) | Self::ClaimNext(claim) => 64 + 64 * claim.free_slots.len(),
             Self::Sweep(sweep) => 64 + 64 * sweep.unregistered.len(),
             Self::Audit(all) => all.iter().map(audit_size).sum(),
             Self::EndHold(hold_ends) => 64 + 40 * hold_ends.len(),

@@ -1,5 +1,6 @@
-//! Looks up idempotency keys, and compares their index with the table.
+//! Looks up idempotency keys, and compares the table `idempotency` with its index.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use hub_core::message::IdempotencyKey;
@@ -33,9 +34,11 @@ impl Reader {
         since: Timestamp,
     ) -> Result<Vec<KeyUse>, DbError> {
         let names: Vec<_> = keys.iter().map(scoped_key).collect();
-        let connection = self.up_to_date_pool().await?.acquire().await;
-        let mut connection = connection.map_err(DbError::sql("looking up idempotency keys"))?;
-        let stored = idempotency::find(&mut connection, &names).await?;
+        let stored = match &self.writer {
+            Some(writer) => writer.find_keys(&names).await?,
+            None => HashMap::new(),
+        };
+
         let key_use = |(name, key): (_, &IdempotencyKey)| {
             let row = stored.get(name).filter(|row| row.stored_at > since);
             KeyUse::of(key, row.map(|row| row.fingerprint.0.as_slice()))

@@ -13,6 +13,7 @@ use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
 use crate::sqlite::record::records;
+use crate::sqlite::table::correlation;
 use crate::sqlite::table::messages::SIZE;
 
 impl Reader {
@@ -169,7 +170,7 @@ impl IndexScan {
             Self::Sender(sender) => {
                 query.push(" WHERE m.sender_service = ").push_bind(sender.as_str().to_owned())
             }
-            Self::Correlation(id) => query.push(" WHERE m.correlation_id = ").push_bind(id.clone()),
+            Self::Correlation(id) => correlation::push_index_condition(query.push(" WHERE "), id),
             Self::RareStatus(status) => query
                 .push(" WHERE m.status IN ('dead_letter', 'cancelled', 'expired', 'discarded') AND m.status = '")
                 .push(status.as_str())
@@ -199,12 +200,14 @@ impl IndexScan {
             ("m.target_service", filter.target.as_ref().map(ServiceName::as_str)),
             ("m.sender_service", filter.sender.as_ref().map(ServiceName::as_str)),
             ("m.message_type", filter.message_type.as_deref()),
-            ("m.correlation_id", filter.correlation_id.as_deref()),
         ];
         for (column, wanted) in texts {
             if let Some(wanted) = wanted {
                 query.push(" AND ").push(column).push(" IS ").push_bind(wanted.to_owned());
             }
+        }
+        if let Some(id) = &filter.correlation_id {
+            correlation::push_condition(query.push(" AND "), id);
         }
         if let Some(service) = &filter.visible_to {
             let name = service.as_str();

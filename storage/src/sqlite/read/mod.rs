@@ -232,6 +232,14 @@ impl Reader {
         }
     }
 
+    /// See [`Writer::targets_of_heads`]. Reads nothing from the disk.
+    pub(super) async fn targets_of_heads(&self, ids: &[MessageId]) -> Vec<ServiceName> {
+        match &self.writer {
+            Some(writer) => writer.targets_of_heads(ids).await,
+            None => Vec::new(),
+        }
+    }
+
     /// The messages that wait for a target without a claim; `None` if there are none.
     pub(super) async fn queue_stats(&self, target: &ServiceName) -> Result<Option<QueueStats>, DbError> {
         match &self.writer {

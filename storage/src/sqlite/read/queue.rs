@@ -10,9 +10,10 @@ use hub_core::port::RetryScope;
 use hub_core::time::Timestamp;
 
 use super::Reader;
-use crate::sqlite::column;
 use crate::sqlite::error::DbError;
+use crate::sqlite::table::idempotency_log;
 use crate::sqlite::table::messages::{PUBLICATION_IS_FINISHED, SELECT_PRUNABLE};
+use crate::sqlite::{column, database};
 
 const ENDED_TARGETS: &str = "SELECT e.target AS target, sum(e.old) AS old FROM (SELECT d.target, \
       d.expires_at IS NULL OR d.expires_at > ?1 AS old FROM deliveries d \
@@ -166,15 +167,19 @@ impl Reader {
         limit: u32,
     ) -> Result<SweepPreview, DbError> {
         let during = "looking for messages to sweep";
-        let pool = self.up_to_date_pool().await?;
+        let mut connection = self.up_to_date_pool().await?.acquire().await.map_err(DbError::sql(during))?;
+        let keys_before = now.minus(self.retention().await.keys);
         let row = sqlx::query(ANY_WORK.as_str())
             .bind(now.minus(retention).as_millis())
             .bind(now.as_millis())
-            .bind(now.minus(self.retention().await.keys).as_millis())
-            .fetch_one(&pool)
+            .bind(keys_before.as_millis())
+            .fetch_one(&mut *connection)
             .await
             .map_err(DbError::sql(during))?;
-        let has_work: bool = column::get(&row, "has_work")?;
+        let has_work = column::get(&row, "has_work")?
+            || (database::has_v0_4_schema(&mut connection).await?
+                && idempotency_log::last_expired(&mut connection, keys_before, 1).await?.is_some());
+
         let ends = [column::optional_time(&row, "ends_at")?, column::optional_time(&row, "expires_at")?];
         let next = ends.into_iter().flatten().min();
         let mut targets = Vec::new();
@@ -182,7 +187,7 @@ impl Reader {
             let rows = sqlx::query(ENDED_TARGETS)
                 .bind(now.as_millis())
                 .bind(limit)
-                .fetch_all(&pool)
+                .fetch_all(&mut *connection)
                 .await
                 .map_err(DbError::sql(during))?;
             for row in &rows {

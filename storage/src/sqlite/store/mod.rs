@@ -9,6 +9,7 @@ mod history;
 mod queue;
 mod scrub;
 mod service;
+mod successors;
 mod transactions;
 
 use std::collections::{BTreeMap, HashMap};

@@ -14,7 +14,8 @@ use hub_core::time::Timestamp;
 use super::{
     Inner, MAX_COMMAND_BYTES, PROPOSE_BACKOFF, Store, join_results, propose_error, unexpected_reply,
 };
-use crate::sqlite::command::{ClaimDue, ClaimOne, Command, Reply, settlement_size};
+use crate::sqlite::command::{ClaimDue, ClaimOne, Command, GrantedClaim, Reply, settlement_size};
+use crate::sqlite::feed::PendingClaim;
 
 /// How long to postpone a message that is damaged on this node. By then, a node with an intact copy may lead. The message is due
 /// earlier if this node's copy is repaired.
@@ -53,6 +54,19 @@ impl Store {
                 return Err(error);
             }
         };
+        self.complete_claim(pending, granted, term, deadline).await
+    }
+
+    /// Adds the messages to the granted claims, and postpones those that are damaged.
+    pub(super) async fn complete_claim(
+        &self,
+        pending: PendingClaim<'_>,
+        granted: Vec<GrantedClaim>,
+        term: u64,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let inner = &self.inner;
+        let owner = inner.ports.feed.node();
         let mut messages = pending.messages();
         let mut last_errors = pending.last_errors();
         let mut claimed = Vec::with_capacity(granted.len());
@@ -128,7 +142,8 @@ impl DeliveryQueue for Store {
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {
-        self.inner.settle(settlements, deadline).await
+        let parts = split_settlements(settlements).into_iter();
+        join_results(join_all(parts.map(|part| self.settle_and_claim(part, deadline))).await)
     }
 
     async fn due(&self) -> Result<(Vec<ServiceName>, Option<Timestamp>), StoreError> {
@@ -171,7 +186,7 @@ impl Inner {
 
     /// Proposes as the leader, or otherwise through the leader. The claim decides whether a settlement is valid, so one from
     /// an earlier term may still count. Repeats are recognised by the attempt.
-    async fn propose_settlements(
+    pub(super) async fn propose_settlements(
         &self,
         settlements: Vec<Settlement>,
         deadline: Instant,

@@ -1,4 +1,5 @@
-//! The table `idempotency`: the callers' idempotency keys.
+//! The table `idempotency`: the callers' idempotency keys from before the upgrade to 0.4. Later ones are in
+//! [`idempotency_log`](super::idempotency_log), with the same columns.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -34,6 +35,8 @@ pub(in crate::sqlite) fn scoped_key(key: &IdempotencyKey) -> ScopedKey {
 /// then judge a repeat alike, and a lone node needs no other node to repair it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct KeyRow {
+    /// The number of its row in `idempotency_log`; `None` if it is in this table.
+    pub(in crate::sqlite) seq: Option<i64>,
     pub(in crate::sqlite) fingerprint: Fingerprint,
     pub(in crate::sqlite) message: MessageId,
     pub(in crate::sqlite) accepted_at: Timestamp,
@@ -43,7 +46,7 @@ pub(in crate::sqlite) struct KeyRow {
 impl KeyRow {
     /// The second copy.
     fn twin(&self) -> Vec<u8> {
-        let Self { fingerprint, message, accepted_at, stored_at } = self;
+        let Self { seq: _, fingerprint, message, accepted_at, stored_at } = self;
         let mut twin = Vec::with_capacity(TWIN_LEN);
         twin.extend(fingerprint.0);
         twin.extend(message.0.as_bytes());
@@ -64,6 +67,7 @@ impl KeyRow {
         let (message, rest) = rest.split_first_chunk()?;
         let (accepted_at, rest) = rest.split_first_chunk()?;
         Some(Self {
+            seq: None,
             fingerprint: Fingerprint(*fingerprint),
             message: MessageId(Uuid::from_bytes(*message)),
             accepted_at: Timestamp::from_millis(i64::from_be_bytes(*accepted_at)),
@@ -90,6 +94,7 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<KeyRow, DbError> {
     let fingerprint =
         fingerprint.try_into().map_err(|_| DbError::Corrupt("column fingerprint".to_owned()))?;
     Ok(KeyRow {
+        seq: None,
         fingerprint: Fingerprint(fingerprint),
         message: column::message_id(row, "message")?,
         accepted_at: column::time(row, "accepted_at")?,
@@ -97,8 +102,8 @@ pub(in crate::sqlite) fn read(row: &SqliteRow) -> Result<KeyRow, DbError> {
     })
 }
 
-fn bind(query: Query, ((caller, key), row): &(ScopedKey, KeyRow)) -> Query {
-    let KeyRow { fingerprint, message, accepted_at, stored_at } = row;
+pub(super) fn bind(query: Query, ((caller, key), row): &(ScopedKey, KeyRow)) -> Query {
+    let KeyRow { seq: _, fingerprint, message, accepted_at, stored_at } = row;
     query
         .bind(caller.clone())
         .bind(key.clone())
@@ -107,6 +112,10 @@ fn bind(query: Query, ((caller, key), row): &(ScopedKey, KeyRow)) -> Query {
         .bind(accepted_at.as_millis())
         .bind(stored_at.as_millis())
         .bind(row.twin())
+}
+
+fn bind_key(query: Query, (caller, key): &ScopedKey) -> Query {
+    query.bind(caller.clone()).bind(key.clone())
 }
 
 /// Those of the keys that are stored.
@@ -118,7 +127,6 @@ pub(in crate::sqlite) async fn find(
         let head = format!("SELECT {} FROM idempotency i WHERE (i.caller, i.key) IN (VALUES ", select_all());
         BulkStatement::values("reading idempotency keys", head, 2, ")")
     });
-    let bind_key = |query: Query, (caller, key): &ScopedKey| query.bind(caller.clone()).bind(key.clone());
     let rows = SELECT.fetch(connection, keys, bind_key).await?;
     rows.iter().map(|row| Ok((read_scoped_key(row)?, read(row)?))).collect()
 }
@@ -133,6 +141,36 @@ pub(in crate::sqlite) async fn upsert(
     UPSERT.execute(connection, keys, bind).await
 }
 
+pub(in crate::sqlite) async fn delete(
+    connection: &mut SqliteConnection,
+    keys: &[ScopedKey],
+) -> Result<(), DbError> {
+    static DELETE: LazyLock<BulkStatement> = LazyLock::new(|| {
+        let head = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT column1, column2 FROM (VALUES ";
+        BulkStatement::values("replacing idempotency keys", head.to_owned(), 2, "))")
+    });
+    DELETE.execute(connection, keys, bind_key).await
+}
+
+/// Deletes the oldest `limit` keys that were stored until `before`, and returns their number.
+pub(in crate::sqlite) async fn prune(
+    connection: &mut SqliteConnection,
+    before: Timestamp,
+    limit: u32,
+) -> Result<u64, DbError> {
+    const DELETE: &str = "DELETE FROM idempotency WHERE (caller, key) IN (SELECT i.caller, i.key \
+         FROM idempotency i INDEXED BY idempotency_age WHERE i.stored_at <= ?1 \
+         ORDER BY i.stored_at, i.caller, i.key LIMIT +?2)";
+
+    let done = sqlx::query(DELETE).bind(before.as_millis()).bind(limit).execute(connection).await;
+    done.map(|done| done.rows_affected()).map_err(DbError::sql("deleting old idempotency keys"))
+}
+
+pub(in crate::sqlite) async fn is_empty(connection: &mut SqliteConnection) -> Result<bool, DbError> {
+    let is_empty = sqlx::query_scalar("SELECT NOT EXISTS (SELECT 1 FROM idempotency NOT INDEXED)");
+    is_empty.fetch_one(connection).await.map_err(DbError::sql("looking for old idempotency keys"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,6 +178,7 @@ mod tests {
     #[test]
     fn the_copy_tells_the_same_and_knows_when_it_is_damaged() {
         let row = KeyRow {
+            seq: None,
             fingerprint: Fingerprint([7; 16]),
             message: MessageId(Uuid::from_u128(9)),
             accepted_at: Timestamp::from_millis(1_000),

@@ -14,7 +14,7 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
-use super::{assignments, select_list};
+use super::{assignments, correlation, select_list};
 use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column::{self, blob};
@@ -231,13 +231,15 @@ fn bind_update(query: Query, update: &RowUpdate) -> Query {
 pub(in crate::sqlite) struct PendingInsert {
     pub(in crate::sqlite) seq: i64,
     pub(in crate::sqlite) message: Arc<NewMessage>,
+    /// Whether its correlation id gets the prefix of its span.
+    pub(in crate::sqlite) has_span: bool,
     /// How it has ended since it was accepted.
     pub(in crate::sqlite) update: Option<RowUpdate>,
 }
 
 /// Binds all [`columns`].
 fn bind_insert(query: Query, insert: &PendingInsert) -> Query {
-    let PendingInsert { seq, message, update } = insert;
+    let PendingInsert { seq, message, has_span, update } = insert;
     let NewMessage {
         id,
         correlation_id,
@@ -265,8 +267,13 @@ fn bind_insert(query: Query, insert: &PendingInsert) -> Query {
         Some(update) => bind_update(query, update),
         None => bind_update(query, &RowUpdate::initial(*seq, message)),
     };
+    let correlation_id = match correlation_id {
+        Some(id) if *has_span => Some(correlation::with_span(*seq, id)),
+        plain => plain.clone(),
+    };
+
     bind_message(query, message.to_message())
-        .bind(correlation_id.clone())
+        .bind(correlation_id)
         .bind(deliver_at.map(Timestamp::as_millis))
         .bind(too_old_at.as_millis())
 }

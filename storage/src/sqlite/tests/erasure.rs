@@ -3,27 +3,18 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use hub_core::id::RequestId;
-use hub_core::port::{Entry, Erasure, StateMachine, Submitted};
+use hub_core::port::{Erasure, StateMachine};
 use hub_core::time::Timestamp;
-use uuid::Uuid;
 
-use super::{NOW, apply, close, entry, existing_messages, export, file_names, id, mark, open, snapshot_at};
+use super::{NOW, apply, close, existing_messages, export, file_names, id, mark, open, run, snapshot_at};
 use crate::sqlite::{Command, SqliteMachine};
-
-async fn run(machine: &mut SqliteMachine, commands: impl Iterator<Item = Command>) {
-    let index = machine.applied().index + 1;
-    let submit = |command| Submitted { request: RequestId(Uuid::from_u128(index.into())), command };
-    let entry = Entry { commands: commands.map(submit).collect(), ..entry(index) };
-    machine.apply(vec![entry], mark(index)).await.unwrap();
-}
 
 /// Cancels and erases messages, in two entries.
 async fn erase(machine: &mut SqliteMachine, indexes: RangeInclusive<u64>) {
     run(machine, indexes.clone().map(|index| Command::Cancel(id(index)))).await;
     let erasure =
         Erasure { messages: indexes.map(id).collect(), saga: None, at: Timestamp::from_millis(NOW) };
-    run(machine, [Command::Erase(erasure)].into_iter()).await;
+    run(machine, [Command::Erase(erasure)]).await;
 }
 
 /// Those of the messages whose content is in any file.

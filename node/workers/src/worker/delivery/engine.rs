@@ -146,7 +146,12 @@ impl Engine {
     fn on_signal(&mut self, signal: QueueSignal) {
         match signal {
             QueueSignal::Claimed(list) => {
-                self.runner.metrics.claimed_at_accept(list.len());
+                // A retry, or a message with an ordering key, is never claimed when it is accepted.
+                let is_new = |one: &&Claimed| one.claim.attempt == 1 && one.message.ordering_key.is_none();
+                let new = list.iter().filter(is_new).count();
+                self.runner.metrics.claimed_at_accept(new);
+                self.runner.metrics.claimed(list.len() - new);
+
                 for claimed in list {
                     let slot = SlotGuard::start_reserved(&self.shared, &claimed.message.target);
                     self.start(claimed, slot);

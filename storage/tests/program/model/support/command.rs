@@ -51,6 +51,7 @@ pub(crate) enum Op {
     Discard(u8, u8),
     /// Claims for these targets this many messages each, by this node.
     Claim(Vec<(u8, u8)>, u8),
+    ClaimNext(Vec<(u8, u8)>, u8),
     /// Takes this many messages of this target, with at most this many bytes.
     Take(u8, u8, u8),
     /// Acknowledges messages, by number.
@@ -104,6 +105,8 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (0_u8..20, 0_u8..2).prop_map(|(id, request)| Op::Discard(id, request)),
         6 => (prop::collection::vec((0_u8..3, 0_u8..4), 1..4), 1_u8..3)
             .prop_map(|(wants, node)| Op::Claim(wants, node)),
+        2 => (prop::collection::vec((0_u8..3, 0_u8..4), 1..4), 1_u8..3)
+            .prop_map(|(wants, node)| Op::ClaimNext(wants, node)),
         8 => prop::collection::vec((any::<u8>(), 0_u8..9, 0_u8..6), 1..4).prop_map(Op::Settle),
         2 => (0_u8..5).prop_map(Op::Sweep),
         3 => prop::collection::vec((0_u8..20, any::<bool>()), 1..8).prop_map(Op::HoldEnd),
@@ -176,7 +179,7 @@ impl CommandGenerator {
             Op::Cancel(number, _) => Command::Cancel(id(*number)),
             Op::Replay(number, _) => Command::Replay(id(*number)),
             Op::Discard(number, _) => Command::Discard(id(*number)),
-            Op::Claim(free_slots, node) => {
+            Op::Claim(free_slots, node) | Op::ClaimNext(free_slots, node) => {
                 let lease = Duration::from_secs(8);
                 let want = |(number, count): &(u8, u8)| FreeSlots {
                     target: target(*number),
@@ -185,12 +188,8 @@ impl CommandGenerator {
                 };
                 let free_slots = free_slots.iter().map(want).collect();
                 let aging_interval = Duration::from_secs((*node % 2).into());
-                Command::Claim(ClaimDue {
-                    owner: NodeId((*node).into()),
-                    term: 1,
-                    free_slots,
-                    aging_interval,
-                })
+                let claim = ClaimDue { owner: NodeId((*node).into()), term: 1, free_slots, aging_interval };
+                if matches!(op, Op::Claim(..)) { Command::Claim(claim) } else { Command::ClaimNext(claim) }
             }
             Op::Settle(all) => {
                 let all: Vec<_> = all.iter().filter_map(|one| self.settlement(one, now)).collect();

@@ -33,6 +33,7 @@ pub(crate) async fn dump(folder: &Path) -> String {
         "deliveries",
         "attempts",
         "idempotency",
+        "idempotency_log",
         "backlog",
         "audit",
         "held",

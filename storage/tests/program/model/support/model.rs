@@ -181,6 +181,7 @@ impl Model {
             Command::Replay(id) => Reply::DeadLetter(self.replay(now, *id, request)),
             Command::Discard(id) => Reply::DeadLetter(self.discard(now, *id, request)),
             Command::Claim(claim) => Reply::Claimed(self.claim(now, claim, i64::MAX)),
+            Command::ClaimNext(claim) => Reply::Claimed(self.claim_due(now, claim, i64::MAX)),
             Command::Settle(all) => Reply::Settled(all.iter().map(|one| self.settle(now, one)).collect()),
             Command::Sweep(sweep) => Reply::Swept(self.sweep(now, sweep)),
             Command::Audit(_) | Command::PruneAudit(_) => Reply::Audited,
@@ -398,10 +399,14 @@ impl Model {
         DeadLetterOutcome::Done(Status::Discarded)
     }
 
-    fn claim(&mut self, now: i64, claim: &ClaimDue, mut bytes: i64) -> Vec<GrantedClaim> {
+    fn claim(&mut self, now: i64, claim: &ClaimDue, bytes: i64) -> Vec<GrantedClaim> {
         for row in self.rows.values_mut().filter(|row| row.claim.is_some_and(|(_, lease)| lease <= now)) {
             row.expire_lease();
         }
+        self.claim_due(now, claim, bytes)
+    }
+
+    fn claim_due(&mut self, now: i64, claim: &ClaimDue, mut bytes: i64) -> Vec<GrantedClaim> {
         let mut wants: BTreeMap<&str, u32> = BTreeMap::new();
         for want in &claim.free_slots {
             *wants.entry(want.target.as_str()).or_default() += want.count;

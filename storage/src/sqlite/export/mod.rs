@@ -3,6 +3,8 @@
 //! Damaged messages are left out. An open message has a second row, which tracks its delivery. If only that row is damaged, the
 //! message is due again, unless it may still be held.
 
+mod keys;
+
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -17,14 +19,14 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 use uuid::Uuid;
 
+use self::keys::KeyCursor;
 use super::bulk::{BulkStatement, bind_id};
 use super::damaged::DamagedMessages;
 use super::error::DbError;
 use super::folder::DatabaseFolder;
 use super::table::deliveries::{self, DeliveryRow, UNREPORTED_ERROR};
-use super::table::idempotency::{self, KeyRow};
 use super::table::messages::{self, read_message, readable_id};
-use super::table::{self, archive, attempts, held, release_places};
+use super::table::{self, archive, attempts, correlation, held, release_places};
 use super::{column, database, repair};
 use crate::copy::{
     Batch, CopyProgress, CumulativeTotals, DeliveryState, SourceTotals, StoredKey, StoredMessage,
@@ -37,8 +39,6 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Approximate size of a message and of an attempt, without their texts.
 const MESSAGE_OVERHEAD: usize = 300;
 const ATTEMPT_OVERHEAD: usize = 500;
-/// Maximum number of keys in one batch.
-const MAX_BATCH_KEYS: u32 = 2_000;
 /// Maximum number of audit records in one batch.
 const MAX_BATCH_AUDITS: u32 = 1_000;
 /// Maximum number of rows of the archive in one batch.
@@ -59,20 +59,6 @@ static SELECT_ATTEMPTS: LazyLock<BulkStatement> = LazyLock::new(|| {
     BulkStatement::in_list("reading attempts", &head)
 });
 
-static KEYS_FROM: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "SELECT {} FROM idempotency i ORDER BY i.caller, i.key LIMIT +? OFFSET ?",
-        idempotency::select_all()
-    )
-});
-
-static KEYS_AFTER: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "SELECT {} FROM idempotency i WHERE (i.caller, i.key) > (?, ?) ORDER BY i.caller, i.key LIMIT +?",
-        idempotency::select_all()
-    )
-});
-
 static AUDITS_AFTER: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT {} FROM audit a WHERE ?1 IS NULL OR a.id > ?1 ORDER BY a.id LIMIT +?2",
@@ -88,8 +74,7 @@ static ARCHIVED_AFTER: LazyLock<String> = LazyLock::new(|| {
 });
 
 const TOTALS: &str = "SELECT (SELECT count(*) FROM messages) AS messages, (SELECT count(*) FROM deliveries) AS open, \
-     (SELECT count(*) FROM messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter') AS dead_letters, \
-     (SELECT count(*) FROM idempotency) AS keys";
+     (SELECT count(*) FROM messages m INDEXED BY messages_dead WHERE m.status = 'dead_letter') AS dead_letters";
 
 const CUMULATIVE_TOTALS: &str = "SELECT b.target AS target, b.accepted_total AS accepted, b.delivered_total AS delivered \
      FROM backlog b ORDER BY b.target";
@@ -100,6 +85,7 @@ pub struct Export {
     mark: AppliedMark,
     clock: Timestamp,
     totals: SourceTotals,
+    keys: KeyCursor,
     damaged: DamagedMessages,
 }
 
@@ -114,13 +100,14 @@ impl Export {
         let (mark, machine) = table::machine::read_mark(&mut connection).await?;
         let during = "counting messages";
         let row = sqlx::query(TOTALS).fetch_one(&mut connection).await.map_err(DbError::sql(during))?;
+        let keys = KeyCursor::open(&mut connection).await?;
         let totals = SourceTotals {
             messages: column::unsigned(&row, "messages")?,
             open: column::unsigned(&row, "open")?,
             dead_letters: column::unsigned(&row, "dead_letters")?,
-            keys: column::unsigned(&row, "keys")?,
+            keys: keys.total(),
         };
-        Ok(Self { connection, mark, clock: machine.clock, totals, damaged: DamagedMessages::default() })
+        Ok(Self { connection, mark, clock: machine.clock, totals, keys, damaged: DamagedMessages::default() })
     }
 
     /// The last log entry that the database has applied.
@@ -274,19 +261,13 @@ impl Export {
 
     /// Keys after the first `count`.
     pub(crate) async fn keys_from(&mut self, count: u64) -> Result<Vec<StoredKey>, DbError> {
-        let query = sqlx::query(KEYS_FROM.as_str()).bind(MAX_BATCH_KEYS).bind(count.cast_signed());
-        let rows = query.fetch_all(&mut self.connection).await.map_err(DbError::sql("reading keys"))?;
-        rows.iter().map(read_key).collect()
+        self.keys.seek(count);
+        self.next_keys().await
     }
 
-    /// Keys after this one.
-    pub(crate) async fn keys_after(
-        &mut self,
-        (caller, key): &(String, String),
-    ) -> Result<Vec<StoredKey>, DbError> {
-        let query = sqlx::query(KEYS_AFTER.as_str()).bind(caller).bind(key).bind(MAX_BATCH_KEYS);
-        let rows = query.fetch_all(&mut self.connection).await.map_err(DbError::sql("reading keys"))?;
-        rows.iter().map(read_key).collect()
+    /// Keys after those that were read last; none at the end.
+    pub(crate) async fn next_keys(&mut self) -> Result<Vec<StoredKey>, DbError> {
+        self.keys.next(&mut self.connection).await
     }
 
     /// Audit records after the one with this id.
@@ -343,11 +324,13 @@ fn estimated_size(stored: &StoredMessage) -> usize {
 /// Reads a message, and its delivery row unless that is damaged.
 fn read(row: &SqliteRow) -> Result<(StoredMessage, Option<DeliveryRow>), DbError> {
     let message = read_message(row)?;
+    let seq = column::get(row, "seq")?;
+    let correlation_id: Option<&str> = column::get(row, "correlation_id")?;
     let stored = StoredMessage {
         first_place: None,
-        seq: column::get(row, "seq")?,
+        seq,
         message,
-        correlation_id: column::optional_text(row, "correlation_id")?,
+        correlation_id: correlation_id.map(|value| correlation::without_span(seq, value)),
         deliver_at: column::optional_time(row, "deliver_at")?,
         too_old_at: column::time(row, "too_old_at")?,
         status: column::parse(row, "status")?,
@@ -403,17 +386,4 @@ fn delivery_state(delivery: DeliveryRow) -> DeliveryState {
         place: position.as_ref().map(|position| position.place),
         own_due: position.and_then(|position| position.own_due),
     }
-}
-
-fn read_key(row: &SqliteRow) -> Result<StoredKey, DbError> {
-    let KeyRow { fingerprint, message, accepted_at, stored_at } = idempotency::read(row)?;
-    let (caller, key) = idempotency::read_scoped_key(row)?;
-    Ok(StoredKey {
-        caller,
-        key,
-        fingerprint: fingerprint.0.to_vec(),
-        message: message.0,
-        accepted_at,
-        stored_at,
-    })
 }
