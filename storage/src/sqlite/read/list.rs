@@ -140,10 +140,7 @@ impl IndexScan {
             Self::All => ("m.id", " FROM messages m INDEXED BY messages_id"),
             Self::Target(_) => ("m.id", " FROM messages m INDEXED BY messages_target"),
             Self::Sender(_) => ("m.id", " FROM messages m INDEXED BY messages_sender"),
-            Self::Correlation(_) => (
-                "m.id",
-                " FROM messages m INDEXED BY messages_correlation LEFT JOIN deliveries d ON d.id = m.id",
-            ),
+            Self::Correlation(_) => ("m.id", " FROM messages m INDEXED BY messages_correlation"),
             Self::RareStatus(_) => ("m.id", " FROM messages m INDEXED BY messages_rare"),
             Self::DeadLettersOfTarget(_) => ("m.id", " FROM messages m INDEXED BY messages_dead"),
             Self::Open => ("d.id", " FROM deliveries d CROSS JOIN messages m ON m.seq = d.seq"),
@@ -191,7 +188,10 @@ impl IndexScan {
         if let Some(status) = filter.status {
             let column = match self {
                 Self::Open | Self::OpenOfTarget(_) | Self::Claimed => "d.status",
-                Self::Correlation(_) => "coalesce(d.status, m.status)",
+                // With a join, SQLite would read each span to its end, however small the limit.
+                Self::Correlation(_) => {
+                    "coalesce((SELECT d.status FROM deliveries d WHERE d.id = m.id), m.status)"
+                }
                 _ => "m.status",
             };
             query.push(" AND ").push(column).push(" = ").push_bind(status.as_str());

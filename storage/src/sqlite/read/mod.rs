@@ -276,6 +276,7 @@ impl Reader {
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use hub_core::message::{Filter, ListOrder, Status};
     use hub_core::port::RetryScope;
 
     use super::*;
@@ -294,6 +295,12 @@ mod tests {
          INSERT INTO deliveries (id, seq, target, priority, status, created_at, due, too_old_at, ends_at, attempt, retry_count, \
           may_have_arrived, checksum) SELECT CAST(printf('%016d', i) AS BLOB), i, 'target', 4, \
           CASE WHEN i > 20000 THEN 'retrying' ELSE 'pending' END, i, i, i, i, 0, 0, 0, 0 FROM n";
+
+    /// 40,000 messages with the same correlation id, in three spans.
+    const CORRELATED: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40000) \
+         INSERT INTO messages (seq, id, sender_service, target_service, message_type, priority, status, created_at, too_old_at, \
+          checksum, correlation_id, content) SELECT i, CAST(printf('%016d', i) AS BLOB), 'sender', 'target', 'type', 4, \
+          'delivered', i, i, 0, printf('\u{FFFF}%x:order', i / 16384), '1' FROM n";
 
     /// A reader of a database with these rows, and a counter of the instructions that it takes, in thousands.
     async fn reader(folder: &Path, rows: &'static str) -> (Reader, Arc<AtomicU32>) {
@@ -322,6 +329,20 @@ mod tests {
         assert_eq!((backlogs[0].1.oldest, backlogs[1].1.oldest), (oldest(1), oldest(10)), "by name");
         let thousands = thousands.load(Ordering::Relaxed);
         assert!((1..100).contains(&thousands), "{thousands} thousand instructions");
+    }
+
+    #[tokio::test]
+    async fn a_page_of_a_correlation_id_is_found_without_reading_all_its_messages() {
+        let folder = tempfile::tempdir().unwrap();
+        let (reader, thousands) = reader(folder.path(), CORRELATED).await;
+
+        for order in [ListOrder::NewestFirst, ListOrder::OldestFirst] {
+            let (correlation_id, status) = (Some("order".into()), Some(Status::Delivered));
+            let filter = Filter { correlation_id, status, order, ..Filter::default() };
+            assert!(reader.list(&filter, None, 10).await.unwrap().next.is_some());
+        }
+        let thousands = thousands.load(Ordering::Relaxed);
+        assert!((1..50).contains(&thousands), "{thousands} thousand instructions");
     }
 
     #[tokio::test]
