@@ -289,6 +289,17 @@ impl Harness {
         self.settle(&claimed.claim, SettleOutcome::Delivered, AttemptOutcome::Delivered).await
     }
 
+    /// Sweeps, and returns once the expired leases have ended.
+    pub(super) async fn expire_leases(&self) -> Result<(), Failure> {
+        self.store.sweep(&|_| true, MAX_AGE, 10, self.deadline()).await?;
+
+        if self.has_broker {
+            // The sweep skips the rows that this store is ending in the background. `due` waits for that.
+            self.queue.due().await?;
+        }
+        Ok(())
+    }
+
     /// Leases up to `count` messages to a consumer.
     pub(super) async fn take(&self, target: &str, count: u32) -> Result<Vec<Claimed>, Failure> {
         if self.has_broker {

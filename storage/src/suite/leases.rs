@@ -12,7 +12,7 @@ use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Status, Summary};
 use hub_core::port::{AckOutcome, CancelOutcome, Claimed, Consistency, StoreListener, Take};
 use parking_lot::Mutex;
 
-use super::fixtures::{LEASE, MAX_AGE, message_id, service};
+use super::fixtures::{LEASE, message_id, service};
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -146,7 +146,7 @@ pub(super) async fn an_expired_lease_counts_as_a_retry_and_its_ack_still_counts(
     ensure_eq!((again.claim.attempt, again.retry_count), (2, 1), "attempt and retries");
 
     harness.advance(LEASE).await?;
-    harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+    harness.expire_leases().await?;
     let record = harness.get(id).await?;
     ensure_eq!((record.status, record.retry_count), (Status::Retrying, 2), "after the second lease");
     ensure_eq!(record.error_message.as_deref(), Some(LEASE_EXPIRED_ERROR), "its error");
@@ -201,13 +201,13 @@ pub(super) async fn a_deferral_passes_the_claim_to_the_consumer(harness: &Harnes
         "the extension had no effect"
     );
     harness.advance(11 * HOUR).await?;
-    harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+    harness.expire_leases().await?;
     ensure_eq!(harness.get(id).await?.holder, holder(until), "its holder after the first lease");
     ensure_eq!(harness.attempts(id).await?, [], "its attempts while it runs");
     ensure_eq!(harness.backlog("target").await?.in_flight, 1, "in flight");
 
     harness.advance(HOUR).await?;
-    harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+    harness.expire_leases().await?;
     let again = harness.claim_one("target").await?;
     ensure_eq!((again.claim.attempt, again.retry_count), (2, 1), "pushed again");
     Ok(())
@@ -329,7 +329,7 @@ pub(super) async fn a_message_that_expires_under_a_lease_may_have_arrived(harnes
     harness.advance(LEASE).await?;
     // One sweep ends the lease, and perhaps only the next one the message.
     for _ in 0..2 {
-        harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+        harness.expire_leases().await?;
     }
     for (id, was_leased) in ids.into_iter().zip([true, false]) {
         let summary = harness.summary(id).await?;
@@ -348,7 +348,7 @@ pub(super) async fn only_messages_without_retries_are_taken_as_exhausted(harness
     harness.take("puller", 2).await?;
     harness.send(3..4, "puller").await?;
     harness.advance(LEASE).await?;
-    harness.store.sweep(&|_| true, MAX_AGE, 10, harness.deadline()).await?;
+    harness.expire_leases().await?;
 
     let take = Take { target: service("puller")?, count: 10, max_bytes: u64::MAX, lease: LEASE };
     ensure_eq!(
