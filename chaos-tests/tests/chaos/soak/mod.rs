@@ -85,13 +85,18 @@ async fn soak(dir: &TestDir, plan: &Plan, pace: Duration) -> anyhow::Result<()> 
         failed = consumers::consume(&world) => failed,
         failed = sample(&world, &folders) => failed,
     };
-    if let Err(error) = ran {
+    if let Err(error) = &ran {
         world.record(Event::Unexpected(format!("the run broke off: {error:#}")));
     }
 
     drop(stage);
     world.history.flush()?;
-    judge(&path)
+    match ran {
+        Ok(()) => judge(&path),
+        Err(error) => {
+            judge(&path).context(format!("the run broke off, so open work counts as lost: {error:#}"))
+        }
+    }
 }
 
 async fn run(stage: &mut Stage, world: &World, plan: &Plan, pace: Duration) -> anyhow::Result<()> {
