@@ -167,8 +167,10 @@ impl Reader {
         limit: u32,
     ) -> Result<SweepPreview, DbError> {
         let during = "looking for messages to sweep";
-        let mut connection = self.up_to_date_pool().await?.acquire().await.map_err(DbError::sql(during))?;
+        // First, because a snapshot holds the writer while it waits for all connections.
         let keys_before = now.minus(self.retention().await.keys);
+
+        let mut connection = self.up_to_date_pool().await?.acquire().await.map_err(DbError::sql(during))?;
         let row = sqlx::query(ANY_WORK.as_str())
             .bind(now.minus(retention).as_millis())
             .bind(now.as_millis())
