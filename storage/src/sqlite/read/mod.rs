@@ -296,11 +296,11 @@ mod tests {
           may_have_arrived, checksum) SELECT CAST(printf('%016d', i) AS BLOB), i, 'target', 4, \
           CASE WHEN i > 20000 THEN 'retrying' ELSE 'pending' END, i, i, i, i, 0, 0, 0, 0 FROM n";
 
-    /// 40,000 messages with the same correlation id, in three spans.
+    /// 40,000 messages with the same correlation id, in ten spans.
     const CORRELATED: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40000) \
          INSERT INTO messages (seq, id, sender_service, target_service, message_type, priority, status, created_at, too_old_at, \
           checksum, correlation_id, content) SELECT i, CAST(printf('%016d', i) AS BLOB), 'sender', 'target', 'type', 4, \
-          'delivered', i, i, 0, printf('\u{FFFF}%x:order', i / 16384), '1' FROM n";
+          'delivered', i, i, 0, printf('\u{FFFF}%x:order', i / 4096), '1' FROM n";
 
     /// A reader of a database with these rows, and a counter of the instructions that it takes, in thousands.
     async fn reader(folder: &Path, rows: &'static str) -> (Reader, Arc<AtomicU32>) {

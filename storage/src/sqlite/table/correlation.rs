@@ -8,7 +8,7 @@ use std::sync::Arc;
 use sqlx::{QueryBuilder, Sqlite};
 
 /// Part of the format. With larger spans, a commit writes more pages; with smaller ones, a search reads more.
-const ROWS_PER_SPAN: i64 = 16_384;
+const ROWS_PER_SPAN: i64 = 4_096;
 /// Begins a prefix. Unicode reserves this character for internal use.
 const MARKER: char = '\u{FFFF}';
 

@@ -32,7 +32,7 @@ async fn filled(folder: &Path) -> SqliteMachine {
     let mut machine = open(folder).await.unwrap();
     add(&mut machine, 10).await;
     upgrade(&mut machine).await;
-    for (first, seq) in [(20, 16_381), (40, 100_000), (30, 5_000_000)] {
+    for (first, seq) in [(20, 4_093), (40, 100_000), (30, 5_000_000)] {
         machine = skip_to(machine, folder, seq).await;
         add(&mut machine, first).await;
     }
