@@ -108,6 +108,10 @@ async fn many_among_good_ones(harness: &Harness) -> anyhow::Result<()> {
 
 async fn many_alone(harness: &Harness) -> anyhow::Result<()> {
     let service = Service::start(harness, "many-alone").await?;
+    // The nodes of these tests probe after a second, which may be before the good message is stored.
+    let (path, settings) = ("circuit-breakers/many-alone/config", json!({ "reset_timeout_s": 60 }));
+    harness.call(0, Method::PUT, path, Some(&settings)).await?.success()?;
+
     service.send_bad(50).await?;
     let is_closed = async || anyhow::Ok(harness.breaker(0, service.name).await?.is_closed());
     wait::until("the breaker opens", TRANSITION_TIMEOUT, async || Ok((!is_closed().await?).then_some(())))
