@@ -22,10 +22,14 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// So few that most messages get a log entry of their own.
 const SENDERS: usize = 8;
 const PACE: Duration = Duration::from_millis(100);
-const SMALL_LOG: (&str, &str) = ("MESSAGE_HUB_RAFT__LOG_BYTES", "16MiB");
 /// The node that goes away, and the others, which get the load.
 const FOLLOWER: usize = 2;
 const OTHERS: [usize; 2] = [0, 1];
+
+/// The environment of nodes whose log soon overflows, and that run without the disk shim.
+fn small_log() -> [(&'static str, String); 2] {
+    [("MESSAGE_HUB_RAFT__LOG_BYTES", "16MiB".to_owned()), ("LD_PRELOAD", String::new())]
+}
 
 /// A cluster under load whose follower was killed.
 struct Absence {
@@ -52,8 +56,7 @@ impl Absence {
 
     /// An absence that has outlasted the logs.
     async fn long(dir: &TestDir) -> anyhow::Result<Self> {
-        let environment = [(SMALL_LOG.0, SMALL_LOG.1.to_owned()), ("LD_PRELOAD", String::new())];
-        let absence = Self::begin(Cluster::start_with(dir, 3, &[], &environment).await?).await?;
+        let absence = Self::begin(Cluster::start_with(dir, 3, &[], &small_log()).await?).await?;
         absence.overflow_logs().await?;
         Ok(absence)
     }
@@ -305,18 +308,17 @@ async fn set_delivery(cluster: &Cluster, action: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Nodes of the released version, one of which is down.
+async fn released_absence(dir: &TestDir) -> anyhow::Result<Absence> {
+    Absence::begin(released_cluster(dir, &small_log()).await?).await
+}
+
 #[test]
 fn the_released_version_installs_a_snapshot_of_this_one() -> anyhow::Result<()> {
     scenario::run_concurrently("catch-up-released", async |dir| {
         let new = program::message_hub()?;
-        let mut absence =
-            Absence::begin(released_cluster(dir, &[("LD_PRELOAD", String::new())]).await?).await?;
-        absence
-            .restart_others(|node| {
-                node.set_program(&new);
-                node.set_env(SMALL_LOG.0, SMALL_LOG.1);
-            })
-            .await?;
+        let mut absence = released_absence(dir).await?;
+        absence.restart_others(|node| node.set_program(&new)).await?;
         absence.overflow_logs().await?;
 
         absence.follower().start(&[]).await?;
@@ -327,8 +329,8 @@ fn the_released_version_installs_a_snapshot_of_this_one() -> anyhow::Result<()> 
 #[test]
 fn this_version_installs_a_snapshot_of_the_released_one() -> anyhow::Result<()> {
     scenario::run_concurrently("catch-up-from-released", async |dir| {
-        let mut absence = Absence::begin(released_cluster(dir, &[]).await?).await?;
-        absence.add_entries(|group| group.purged_index > absence.last_index).await?;
+        let mut absence = released_absence(dir).await?;
+        absence.overflow_logs().await?;
 
         absence.follower().set_program(&program::message_hub()?);
         absence.follower().start(&[]).await?;

@@ -77,23 +77,22 @@ async fn upgrade(dir: &TestDir, environment: &[(&'static str, String)]) -> anyho
         response.success()?;
     }
 
-    // A setting that needs the new formats waits for them.
+    // The released version has founded this cluster, so its settings and defaults do not wait for the upgrade.
     let has_store = environment.is_empty();
-    anyhow::ensure!(!has_store || store(&cluster).await?["key_retention_seconds"] == 86_400);
+    if has_store {
+        wait::until("the setting applies", READY_TIMEOUT, async || {
+            Ok((store(&cluster).await?["key_retention_seconds"] == 3_600).then_some(()))
+        })
+        .await?;
+    }
+
     for node in 0..cluster.nodes.len() {
         anyhow::ensure!(finish(&cluster, node).await? == 200, "node {} does not finish", node + 1);
     }
     accepted(&ledger, ledger.accepted() + MESSAGES_PER_STEP).await?;
     anyhow::ensure!(oldest_version(&cluster).await? != released, "the formats are still the old ones");
     if has_store {
-        wait::until("the setting applies", READY_TIMEOUT, async || {
-            Ok((store(&cluster).await?["key_retention_seconds"] == 3_600).then_some(()))
-        })
-        .await?;
-        anyhow::ensure!(
-            store(&cluster).await?["limit_bytes"].is_null(),
-            "history has a limit that nobody set"
-        );
+        anyhow::ensure!(store(&cluster).await?["limit_bytes"].is_u64(), "history has lost its limit");
     }
 
     refuses(&mut cluster, &old).await?;
@@ -106,7 +105,7 @@ async fn store(cluster: &Cluster) -> anyhow::Result<Value> {
     Ok(cluster.client.get(&format!("{url}/api/v1/cluster")).await?.success()?.body["store"].take())
 }
 
-/// Makes the calls that need the formats of version 0.3.
+/// Makes the calls that need the formats of versions 0.3 and 0.4.
 async fn use_released_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiResponse>> {
     let url = cluster.urls()?.first().cloned().context("a node")?;
     let message = |field: &str, value: Value| json!({ "target_service": TARGETS[0], "message_type": "t", "content": 1, field: value });
@@ -115,7 +114,7 @@ async fn use_released_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiRespo
         (
             Method::POST,
             "services/register",
-            Some(json!({ "name": "puller", "delivery": { "mode": "pull" } })),
+            Some(json!({ "name": "puller", "delivery": { "mode": "pull", "ordering": "strict" } })),
         ),
         (Method::PUT, "topics/events", None),
         (Method::PUT, "topics/events/subscriptions/puller", None),

@@ -19,13 +19,15 @@ pub enum Formats {
     V0_3,
     /// Version 0.4 and later.
     V0_4,
+    /// Version 0.5 and later.
+    V0_5,
 }
 
 impl Formats {
     /// The formats of this version.
-    pub const NEWEST: Self = Self::V0_4;
+    pub const NEWEST: Self = Self::V0_5;
 
-    const ALL: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
+    const ALL: [Self; 5] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
 
     /// The first version of the hub that can read them.
     #[must_use]
@@ -35,6 +37,7 @@ impl Formats {
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
+            Self::V0_5 => "0.5.0",
         }
     }
 
@@ -109,8 +112,9 @@ mod tests {
             ("0.2.1-rc.1+7", Formats::V0_2),
             ("0.3.0", Formats::V0_3),
             ("0.4.0", Formats::V0_4),
-            ("0.10.0", Formats::V0_4),
-            ("1.0.0", Formats::V0_4),
+            ("0.5.0", Formats::V0_5),
+            ("0.10.0", Formats::V0_5),
+            ("1.0.0", Formats::V0_5),
             ("", Formats::V0_1),
             ("main", Formats::V0_1),
         ] {
