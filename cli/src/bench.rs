@@ -107,6 +107,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     cluster.data = arg_parsers::optional_path(cluster.data.as_deref())?;
     let database = cluster.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
     cluster.database_url = database.map(SecretString::from);
+
+    if cfg!(debug_assertions) {
+        output::note(
+            "warning: this is a debug build, which is much slower than an optimised one: \
+             measure with `cargo run --release -- bench`",
+        );
+    }
+
     match &args.task {
         Task::One(command) => run_one(command, cluster, output, &mut stop).await,
         Task::Compare(compare) => {
