@@ -20,6 +20,11 @@ http {{
     server {{
         listen 127.0.0.1:{port} reuseport;
         if (-f {folder}/not-found) {{ return 404; }}
+        location ~ /check-backs$ {{
+            default_type application/problem+json;
+            if (-f {folder}/old-hub) {{ return 404 '{{"code": "HUB-1007", "detail": "no such route"}}'; }}
+            proxy_pass {hub};
+        }}
         location / {{ proxy_pass {hub}; }}
     }}
 }}
@@ -84,7 +89,14 @@ def test_a_consumer_works_with_the_hub_of_the_last_release(variant, monkeypatch,
     monkeypatch.setenv("MESSAGE_HUB_BIN", released.strip())
     with HubServer() as old, service(old, variant, tmp_path) as consumer:
         hub = old.client("tester")
-        consumer.expect("older than 0.4")
         assert [hub.request(consumer.name, "echo", value) for value in (None, 7)] == [None, 7]
         with pytest.raises(ReplyError, match="was delivered"):
             hub.request(consumer.name, "not-json", None)
+
+
+@consumers
+def test_a_consumer_warns_and_works_on_if_the_hub_has_no_check_backs(server, hub, nginx, variant, tmp_path):
+    (tmp_path / "old-hub").touch()
+    with service(server, variant, tmp_path, MESSAGE_HUB_URL=nginx) as consumer:
+        consumer.expect("older than 0.4")
+        assert hub.request(consumer.name, "echo", 1, timeout=120) == 1

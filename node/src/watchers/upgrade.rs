@@ -164,7 +164,7 @@ mod tests {
         cluster.admit(1, "0.1.0");
         cluster.admit(1, "0.2.0");
         assert_eq!(cluster.admit(1, "0.5.0"), (true, Formats::V0_1));
-        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_5)), (false, Formats::V0_4));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_5)), (false, Formats::V0_5));
         let state = cluster.machine.state();
         assert_eq!(state.upgraded_at, Some(state.clock));
     }
@@ -179,7 +179,7 @@ mod tests {
             let before = cluster.machine.state().upgraded_at;
             assert_eq!(before.is_some(), founder == "0.1.0");
             cluster.admit(1, "0.5.0");
-            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_5)), (false, Formats::V0_4));
+            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_5)), (false, Formats::V0_5));
             assert_eq!(cluster.machine.state().upgraded_at, before, "{founder}");
         }
     }

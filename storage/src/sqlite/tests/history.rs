@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::control::Formats;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
-use hub_core::history::MIN_HISTORY;
+use hub_core::history::{DEFAULT_KEY_RETENTION, MIN_HISTORY};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
 use hub_core::origin::ScheduleOrigin;
@@ -14,6 +15,7 @@ use tempfile::TempDir;
 use super::{open, save};
 use crate::sqlite::{
     DiskLimit, Feed, HistoryCursor, NeededHistory, Options, Reader, SqliteMachine, Store, StoreOptions,
+    StorePorts,
 };
 use crate::suite::{LocalReplicator, ManualClock, TestSlots, plain_message, store_ports};
 
@@ -33,6 +35,10 @@ impl Node {
     }
 
     async fn open(folder: TempDir, clock: Arc<ManualClock>) -> Self {
+        Self::open_with(Formats::NEWEST, folder, clock).await
+    }
+
+    async fn open_with(formats: Formats, folder: TempDir, clock: Arc<ManualClock>) -> Self {
         let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
         let machine =
             Options { folder: folder.path().join("db"), readers: 1 }.open(feed.clone()).await.unwrap();
@@ -41,7 +47,8 @@ impl Node {
 
         let mut options = StoreOptions::new(folder.path().to_owned());
         options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
-        let (_, store) = options.build(store_ports(log.clone(), reader.clone(), feed, clock.clone()));
+        let ports = store_ports(log.clone(), reader.clone(), feed, clock.clone());
+        let (_, store) = options.build(StorePorts { formats: Arc::new(move || formats), ..ports });
         Self { store, reader, log, clock, folder }
     }
 
@@ -250,4 +257,14 @@ async fn a_backup_without_history_keeps_what_anything_needs() {
     assert!(!restored.has(old).await);
     assert_eq!(restored.accept(restored.keyed()).await.id, old);
     assert_eq!(restored.store.usage().await.unwrap().key_retention, HOUR);
+}
+
+#[tokio::test]
+async fn the_retention_of_keys_cannot_change_until_the_upgrade_to_0_4_is_finished() {
+    let node = Node::open_with(Formats::V0_3, tempfile::tempdir().unwrap(), Arc::default()).await;
+
+    let error = node.store.set_key_retention(HOUR, node.deadline()).await.unwrap_err();
+
+    assert!(error.to_string().contains("0.4.0 or newer"), "{error}");
+    assert_eq!(node.store.usage().await.unwrap().key_retention, DEFAULT_KEY_RETENTION);
 }
