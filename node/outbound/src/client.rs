@@ -17,6 +17,7 @@ use tokio::time::{Sleep, sleep, timeout};
 use super::body::{self, BodyEnd, RequestBody};
 use super::connections::{ConnectionFactory, Connections, DEFAULT_LIFETIMES, Lifetimes};
 use super::connector::ConnectionInfo;
+use super::dialer::{Dialer, TcpDialer};
 use super::failure::{BuildError, Disposition, classify};
 use super::{Guard, Proxies, Resolver, SendState};
 
@@ -41,6 +42,8 @@ pub struct Options {
     pub ca_file: Option<PathBuf>,
     /// Forward proxies; default none.
     pub proxies: Proxies,
+    /// Opens the connections; default TCP.
+    pub dialer: Arc<dyn Dialer>,
 }
 
 impl Default for Options {
@@ -51,6 +54,7 @@ impl Default for Options {
             max_idle_per_target: 256,
             ca_file: None,
             proxies: Proxies::default(),
+            dialer: Arc::new(TcpDialer),
         }
     }
 }

@@ -48,6 +48,7 @@ impl ConnectionFactory {
         let guarded = GuardedConnector::new(
             Arc::clone(&self.resolver),
             Arc::clone(&self.guard),
+            Arc::clone(&self.options.dialer),
             self.options.proxies.clone(),
             timeout,
         );

@@ -16,13 +16,12 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tower::Service;
 
 use super::dns::{Resolver, SharedResolver};
 use super::failure::ConnectFailure;
-use super::{Guard, Proxies, ResolveError, tunnel};
+use super::{Dialer, Guard, Proxies, ResolveError, Socket, tunnel};
 
 type Connecting<T> = Pin<Box<dyn Future<Output = Result<T, ConnectFailure>> + Send>>;
 
@@ -31,6 +30,7 @@ type Connecting<T> = Pin<Box<dyn Future<Output = Result<T, ConnectFailure>> + Se
 pub(super) struct GuardedConnector {
     dns: SharedResolver,
     guard: Arc<dyn Guard>,
+    dialer: Arc<dyn Dialer>,
     proxies: Proxies,
     timeout: Duration,
 }
@@ -46,13 +46,14 @@ impl GuardedConnector {
     pub(super) fn new(
         resolver: Arc<dyn Resolver>,
         guard: Arc<dyn Guard>,
+        dialer: Arc<dyn Dialer>,
         proxies: Proxies,
         timeout: Duration,
     ) -> Self {
-        Self { dns: SharedResolver::new(resolver), guard, proxies, timeout }
+        Self { dns: SharedResolver::new(resolver), guard, dialer, proxies, timeout }
     }
 
-    pub(super) async fn connect(self, target: Uri) -> Result<TokioIo<TcpStream>, ConnectFailure> {
+    pub(super) async fn connect(self, target: Uri) -> Result<TokioIo<Box<dyn Socket>>, ConnectFailure> {
         // Where only a proxy leads out, this machine may be unable to resolve outside names.
         if self.guard.permits_all()
             && let Some(proxy) = self.proxies.for_url(&target)
@@ -70,11 +71,15 @@ impl GuardedConnector {
         target: &Uri,
         address: SocketAddr,
         limit: Duration,
-    ) -> Result<TcpStream, ConnectFailure> {
+    ) -> Result<Box<dyn Socket>, ConnectFailure> {
         match self.proxies.for_address(target, address) {
             Some(proxy) => self.tunnel(&proxy, &address.to_string(), limit).await,
-            None => connect_directly(address).await,
+            None => self.dial(address).await,
         }
+    }
+
+    async fn dial(&self, address: SocketAddr) -> Result<Box<dyn Socket>, ConnectFailure> {
+        self.dialer.dial(address).await.map_err(ConnectFailure::Connect)
     }
 
     /// The proxy comes from the settings, so the guard does not apply to its own address.
@@ -83,13 +88,13 @@ impl GuardedConnector {
         proxy: &Intercept,
         destination: &str,
         limit: Duration,
-    ) -> Result<TcpStream, ConnectFailure> {
+    ) -> Result<Box<dyn Socket>, ConnectFailure> {
         // This timeout comes before the caller's, which would blame the target.
         let limit = limit / 2;
         let connecting = async {
             let addresses = self.addresses(proxy.uri()).await?;
             let share = share_of(limit, &addresses);
-            first_connection(addresses, share, connect_directly).await
+            first_connection(addresses, share, |address| self.dial(address)).await
         };
         let stream = timeout(limit, connecting).await.unwrap_or(Err(ConnectFailure::Timeout));
         let stream = stream.map_err(|failure| ConnectFailure::Proxy(failure.into()))?;
@@ -131,11 +136,11 @@ fn share_of(limit: Duration, addresses: &[SocketAddr]) -> Duration {
 }
 
 /// Tries the addresses in turn, each for at most `limit`.
-async fn first_connection<F: Future<Output = Result<TcpStream, ConnectFailure>>>(
+async fn first_connection<F: Future<Output = Result<Box<dyn Socket>, ConnectFailure>>>(
     addresses: Vec<SocketAddr>,
     limit: Duration,
     connect: impl Fn(SocketAddr) -> F,
-) -> Result<TcpStream, ConnectFailure> {
+) -> Result<Box<dyn Socket>, ConnectFailure> {
     let mut failure = ConnectFailure::Forbidden;
     for address in addresses {
         match timeout(limit, connect(address)).await.unwrap_or(Err(ConnectFailure::Timeout)) {
@@ -146,14 +151,8 @@ async fn first_connection<F: Future<Output = Result<TcpStream, ConnectFailure>>>
     Err(failure)
 }
 
-async fn connect_directly(address: SocketAddr) -> Result<TcpStream, ConnectFailure> {
-    let stream = TcpStream::connect(address).await.map_err(ConnectFailure::Connect)?;
-    stream.set_nodelay(true).map_err(ConnectFailure::Connect)?;
-    Ok(stream)
-}
-
 impl Service<Uri> for GuardedConnector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Box<dyn Socket>>;
     type Error = ConnectFailure;
     type Future = Connecting<Self::Response>;
 
@@ -185,7 +184,7 @@ impl TimeoutConnector {
 }
 
 impl Service<Uri> for TimeoutConnector {
-    type Response = TokioIo<TrackedStream<TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>>>;
+    type Response = TokioIo<TrackedStream<TokioIo<MaybeHttpsStream<TokioIo<Box<dyn Socket>>>>>>;
     type Error = ConnectFailure;
     type Future = Connecting<Self::Response>;
 

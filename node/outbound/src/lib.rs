@@ -5,6 +5,7 @@ mod body;
 mod client;
 mod connections;
 mod connector;
+mod dialer;
 mod dns;
 mod failure;
 mod guard;
@@ -24,6 +25,7 @@ mod tests;
 
 pub use body::{BodyEnd, MAX_DRAINED_BODY, MAX_KEPT_BODY, SendState};
 pub use client::{BodyWait, Call, CallResponse, FullResponse, Options, Outbound};
+pub use dialer::{Dialer, Socket};
 pub use dns::{ResolveError, Resolver, SystemResolver};
 pub use failure::BuildError;
 pub use guard::{AllowAll, Guard};

@@ -5,16 +5,16 @@ use hyper::Request;
 use hyper::client::conn::http1;
 use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 
+use super::Socket;
 use super::failure::ConnectFailure;
 
 /// Turns a connection to the proxy into one to `destination`, which is `host:port`.
 pub(super) async fn open(
-    proxy: TcpStream,
+    proxy: Box<dyn Socket>,
     credentials: Option<&HeaderValue>,
     destination: &str,
-) -> Result<TcpStream, ConnectFailure> {
+) -> Result<Box<dyn Socket>, ConnectFailure> {
     let mut request = Request::connect(destination).header(HOST, destination);
     if let Some(credentials) = credentials {
         request = request.header(PROXY_AUTHORIZATION, credentials);

@@ -152,7 +152,7 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(60), queue.next()).await.expect("a signal in time")
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_drain_stops_the_dispatcher_and_its_end_starts_it() {
         let member = |draining| Member {
             id: NodeId(1),

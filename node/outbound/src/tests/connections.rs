@@ -221,7 +221,13 @@ async fn a_name_server_that_does_not_answer_is_asked_once_for_each_name() {
 #[test]
 fn only_addresses_that_may_be_called_share_the_time_to_connect() {
     let limit = Duration::from_secs(6);
-    let guarded = GuardedConnector::new(Arc::new(SystemResolver), with_loopback(), Proxies::default(), limit);
+    let guarded = GuardedConnector::new(
+        Arc::new(SystemResolver),
+        with_loopback(),
+        Options::default().dialer,
+        Proxies::default(),
+        limit,
+    );
     let refused = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 80));
     let [one, other] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 80)));
     assert_eq!(guarded.permitted(vec![refused, one, refused]), (vec![one], limit));

@@ -47,7 +47,7 @@ mod tests {
     use hub_core::time::{Moment, Timestamp};
     use parking_lot::Mutex;
 
-    use super::super::{SystemTimeSource, TimeSource};
+    use super::super::TimeSource;
     use super::*;
 
     const ME: NodeId = NodeId(1);
@@ -67,11 +67,11 @@ mod tests {
         }
 
         fn instant(&self) -> Instant {
-            SystemTimeSource.instant()
+            HubClock::paused().instant()
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_that_is_alone_waits_until_its_clock_is_set() {
         let today = Timestamp::EARLIEST_NOW.plus(2 * DAY);
         // The last time in the state; after a founding with a wrong clock, that may be later than today.
@@ -91,7 +91,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_machine_that_never_learns_the_date_goes_on_with_the_last_time() {
         let clock = HubClock::new(UnsetClock::default());
         clock.advance_to(Timestamp::EARLIEST_NOW);
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(clock.now(), Timestamp::EARLIEST_NOW);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_with_others_goes_on_with_the_last_time() {
         let clock = HubClock::new(UnsetClock::default());
         clock.advance_to(Timestamp::EARLIEST_NOW);

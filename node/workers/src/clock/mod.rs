@@ -4,6 +4,8 @@
 mod date;
 mod follower;
 mod hub;
+#[cfg(test)]
+mod paused;
 mod sampler;
 mod source;
 

@@ -98,7 +98,7 @@ impl Replicator<Command, Reply> for FakeControl {
         self.state.send_modify(|state| state.members.get_mut(&node).unwrap().draining = draining);
         for group in self.groups.iter().filter(|_| draining) {
             if group.status().leader == Some(node) {
-                group.transfer(None, HubClock::default().instant()).await.unwrap();
+                group.transfer(None, HubClock::paused().instant()).await.unwrap();
             }
         }
         Ok(Committed { index: 1, reply: Reply::Done })
@@ -212,7 +212,7 @@ async fn fixture_over(
     }
     let (state, view) = watch::channel(state);
     let store = store(state.clone());
-    let clock = Arc::new(HubClock::default());
+    let clock = Arc::new(HubClock::paused());
     let groups = vec![control.clone(), messages.clone()];
     let proposals: Arc<dyn Replicator<Command, Reply>> = Arc::new(FakeControl { state, groups });
     let as_port: Arc<dyn Clock> = clock.clone();
@@ -249,10 +249,10 @@ async fn fixture_over(
 }
 
 fn soon() -> Instant {
-    HubClock::default().instant() + Duration::from_secs(30)
+    HubClock::paused().instant() + Duration::from_secs(30)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shows_nodes_with_role_and_life() {
     let fixture = fixture(&[1, 2, 3], &[2]).await;
     let status = fixture.port.status();
@@ -262,7 +262,7 @@ async fn shows_nodes_with_role_and_life() {
     assert!(fixture.port.quorum_without(NodeId(3)).await.unwrap().safe);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_has_just_gone_does_not_count() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     assert!(fixture.port.quorum_without(NodeId(3)).await.unwrap().safe);
@@ -273,7 +273,7 @@ async fn a_node_that_has_just_gone_does_not_count() {
     assert!(matches!(fixture.port.remove(NodeId(3), soon()).await, Err(ClusterError::Unsafe(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_about_to_stop_does_not_count_itself() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     fixture.port.mark_stopping();
@@ -281,7 +281,7 @@ async fn a_node_that_is_about_to_stop_does_not_count_itself() {
     assert!(fixture.port.quorum_without(NodeId(1)).await.unwrap().safe);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stopping_node_is_not_ready() {
     let fixture = fixture(&[1], &[]).await;
     assert!(fixture.port.readiness().is_ready(), "{:?}", fixture.port.readiness());
@@ -289,7 +289,7 @@ async fn a_stopping_node_is_not_ready() {
     assert!(!fixture.port.readiness().is_ready());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_only_a_database_keeps_a_node_in_service() {
     for (embedded, status) in [(true, CheckStatus::Failing), (false, CheckStatus::Degraded)] {
         let fixture = fixture_with(&[1, 2, 3], &[2], embedded).await;
@@ -302,7 +302,7 @@ async fn without_a_majority_only_a_database_keeps_a_node_in_service() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_the_node_with_the_newest_data_is_named() {
     let fixture = fixture(&[1, 2, 3, 4, 5], &[2, 4]).await;
     for group in [&fixture.control, &fixture.messages] {
@@ -315,7 +315,7 @@ async fn without_a_majority_the_node_with_the_newest_data_is_named() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_state_can_change_while_readiness_is_told() {
     let fixture = fixture_over(&[1], &[], true, |state| {
         Arc::new(move || {
@@ -334,7 +334,7 @@ async fn the_state_can_change_while_readiness_is_told() {
     assert!(fixture.port.readiness().is_ready(), "{:?}", fixture.port.readiness());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transfers_where_it_can_be() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     let port = &fixture.port;
@@ -344,7 +344,7 @@ async fn transfers_where_it_can_be() {
     assert_eq!(port.transfer(Group::Messages, None, soon()).await, Ok(NodeId(1)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drained_node_leads_nothing_and_is_not_ready_until_the_end_of_the_drain() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     fixture.port.drain(NodeId(1), soon()).await.unwrap();
@@ -356,7 +356,7 @@ async fn a_drained_node_leads_nothing_and_is_not_ready_until_the_end_of_the_drai
     assert_eq!(fixture.port.drain(NodeId(9), soon()).await, Err(ClusterError::NoNode));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_group_of_messages_only_control_counts() {
     let fixture = fixture_with(&[1, 2, 3], &[2, 3], false).await;
     let port = &fixture.port;
@@ -369,7 +369,7 @@ async fn without_a_group_of_messages_only_control_counts() {
     port.remove(NodeId(3), soon()).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_would_cost_the_leadership_for_good_is_refused() {
     let lone = fixture(&[1], &[]).await;
     assert!(matches!(lone.port.drain(NodeId(1), soon()).await, Err(ClusterError::Unsafe(_))));
@@ -379,9 +379,9 @@ async fn what_would_cost_the_leadership_for_good_is_refused() {
     assert!(matches!(others_dead.port.drain(NodeId(1), soon()).await, Err(ClusterError::Unsafe(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_has_lost_its_majority_for_a_moment_hands_over_before_it_goes() {
-    let clock = HubClock::default();
+    let clock = HubClock::paused();
     let unknown = |voters: &[u64]| {
         let group = FakeGroup::new(1, voters);
         group.lead(None);
@@ -415,20 +415,20 @@ async fn a_leader_that_has_lost_its_majority_for_a_moment_hands_over_before_it_g
     assert!(!transfer_leadership("control", &*group, NodeId(1), &|_| true, &clock, passed).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_does_not_end_while_nobody_is_known_to_lead() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     fixture.messages.lead(None);
-    let passed = HubClock::default().instant() + Duration::from_millis(200);
+    let passed = HubClock::paused().instant() + Duration::from_millis(200);
     let drained = fixture.port.drain(NodeId(1), passed).await;
     assert!(matches!(drained, Err(ClusterError::Unfinished(_))), "{drained:?}");
     fixture.messages.lead(Some(3));
     assert_eq!(fixture.port.drain(NodeId(1), soon()).await, Ok(()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_hand_over_is_tried_again_until_it_happened() {
-    let clock = HubClock::default();
+    let clock = HubClock::paused();
     let group = FakeGroup::new(1, &[1, 2]);
     *group.failures.lock() = 2;
     assert!(transfer_leadership("control", &*group, NodeId(1), &|_| true, &clock, soon()).await);

@@ -127,9 +127,9 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_that_cannot_follow_the_leadership_stops() {
-        let clock: Arc<dyn Clock> = Arc::new(HubClock::default());
+        let clock: Arc<dyn Clock> = Arc::new(HubClock::paused());
         let tasks = Tasks::new(Arc::clone(&clock), &prometheus::Registry::new()).unwrap();
         let group: Arc<dyn Replicator<Command, Reply>> = Arc::new(BrokenGroup);
         let _followed = watch_group(Group::Control, &group, &clock, &tasks);

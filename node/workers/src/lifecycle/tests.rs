@@ -19,14 +19,14 @@ fn kind(stage: Stage, on_error: OnError, on_cancel: OnCancel) -> TaskKind {
 
 fn tasks() -> (Tasks, Registry) {
     let registry = Registry::new();
-    (Tasks::new(Arc::new(HubClock::default()), &registry).unwrap(), registry)
+    (Tasks::new(Arc::new(HubClock::paused()), &registry).unwrap(), registry)
 }
 
 fn soon() -> std::time::Instant {
-    HubClock::default().instant() + TIMEOUT
+    HubClock::paused().instant() + TIMEOUT
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_task_starts_again() {
     let (tasks, _registry) = tasks();
     let runs = Arc::new(AtomicU32::new(0));
@@ -52,7 +52,7 @@ async fn a_failed_task_starts_again() {
     assert_eq!(runs.load(Ordering::SeqCst), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_panic_is_counted_and_stops_the_node_if_its_kind_says_so() {
     let (tasks, registry) = tasks();
     tasks.spawn_once(kind(Stage::Base, OnError::StopNode, OnCancel::Finish), |_| async {
@@ -65,7 +65,7 @@ async fn a_panic_is_counted_and_stops_the_node_if_its_kind_says_so() {
     assert_eq!(counted.get_metric()[0].get_counter().get_value(), 1.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn finishing_tasks_are_waited_for_and_others_dropped() {
     let (tasks, _registry) = tasks();
     let ended = Arc::new(AtomicU32::new(0));
@@ -84,7 +84,7 @@ async fn finishing_tasks_are_waited_for_and_others_dropped() {
     tasks.stop(Stage::Work, soon()).await.unwrap();
     assert_eq!(ended.load(Ordering::SeqCst), 1);
 
-    let past = HubClock::default().instant();
+    let past = HubClock::paused().instant();
     assert_eq!(tasks.stop(Stage::Base, past).await, Err(vec!["test"]));
     tasks.abort();
     tasks.stop(Stage::Base, soon()).await.unwrap();

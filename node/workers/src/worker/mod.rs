@@ -16,14 +16,14 @@ mod failure_log;
 #[cfg(test)]
 mod fake_control;
 #[cfg(test)]
+mod fake_network;
+#[cfg(test)]
 mod fake_store;
 pub mod fan_out;
 pub mod health_checker;
 pub mod jobs;
 pub mod labels;
 pub mod leases;
-#[cfg(test)]
-mod loopback;
 pub mod markers;
 pub mod projector;
 pub mod relay;

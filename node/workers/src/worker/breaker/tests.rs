@@ -48,7 +48,7 @@ fn a_message_that_fails_again_and_again_goes_to_an_instance_that_works() {
     let mut state = State::default();
     state.services.insert(service.name.clone(), Arc::new(service.clone()));
     let (_state, registry) = watch::channel(state);
-    let handle = handle(registry, Arc::new(HubClock::default()));
+    let handle = handle(registry, Arc::new(HubClock::paused()));
     let choose = |retries, chance: u64| {
         let permit = begin(&handle, &service);
         let below = |bound| bound * chance / 4;
@@ -88,7 +88,7 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
         let mut state = State::default();
         state.services.insert(service.name.clone(), Arc::new(service.clone()));
         let (_state, registry) = watch::channel(state.clone());
-        let handle = handle(registry, Arc::new(HubClock::default()));
+        let handle = handle(registry, Arc::new(HubClock::paused()));
         let visit = |call: &CallSample| {
             let permit = begin(&handle, &service);
             let below = |bound| bound / 2;
@@ -108,10 +108,10 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_success_already_under_way_unparks_the_target() {
     let (_state, registry) = watch::channel(State::default());
-    let handle = handle(registry, Arc::new(HubClock::default()));
+    let handle = handle(registry, Arc::new(HubClock::paused()));
     let target = service("combat", &["http://10.0.0.1"]);
     let under_way = begin(&handle, &target);
     fail(&handle, &target);
@@ -121,10 +121,10 @@ async fn a_success_already_under_way_unparks_the_target() {
     assert_eq!(handle.limit(&target).gate, Gate::Allow(CallPermit::Normal));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_service_with_an_old_name_starts_with_a_clean_breaker() {
     let (_state, registry) = watch::channel(State::default());
-    let handle = handle(registry, Arc::new(HubClock::default()));
+    let handle = handle(registry, Arc::new(HubClock::paused()));
     let old = service("combat", &["http://10.0.0.1"]);
     let late = begin(&handle, &old);
     let later = begin(&handle, &old);
@@ -151,7 +151,7 @@ fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
             }
         });
     };
-    let breakers = handle(seen, Arc::new(HubClock::default()));
+    let breakers = handle(seen, Arc::new(HubClock::paused()));
     let tell = || drop(breakers.shared().collect_reports(&registry.borrow().clone(), true));
     with(true);
     let permit = breakers.try_acquire(&service, false).unwrap();
@@ -168,7 +168,7 @@ fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
 #[test]
 fn a_lease_that_was_not_used_goes_back_once_every_node_can_read_that() {
     let service = service("idle", &["http://10.0.0.1"]);
-    let clock = Arc::new(HubClock::default());
+    let clock = Arc::new(HubClock::paused());
     let now = clock.now();
     let lease_until = now.plus(Duration::from_secs(3_600));
     let probe = Probe { node: NodeId(7), granted_at: now, begin_before: now, lease_until };
@@ -197,7 +197,7 @@ fn a_service_is_judged_by_what_it_registered_with() {
         state.services.insert(service.name.clone(), Arc::new(service.clone()));
     }
     let (_registry, seen) = watch::channel(state);
-    let breakers = handle(seen, Arc::new(HubClock::default()));
+    let breakers = handle(seen, Arc::new(HubClock::paused()));
     for service in [&strict, &plain] {
         let permit = breakers.try_acquire(service, false).unwrap();
         permit.finish(&call(Evidence::Failure));

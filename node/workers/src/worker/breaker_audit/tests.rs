@@ -58,7 +58,7 @@ impl Harness {
             watch::channel(LeaderView { leadership: Leadership::default(), leaderless_since: None });
         let (state, view) = watch::channel(State::default());
         let log = Arc::new(FakeAuditLog { calls, refusals: refusals.into() });
-        let clock = Arc::new(HubClock::default());
+        let clock = Arc::new(HubClock::paused());
         let writer = BreakerAuditWriter::new(Ports { state: view, leadership: seen, log, clock });
         let soft = CancellationToken::new();
         let mut running = tokio::task::JoinSet::new();
@@ -104,7 +104,7 @@ impl Harness {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_writes_all_that_there_is_and_then_what_is_new() {
     let mut harness = Harness::start(0);
     harness.reset("a", 4);
@@ -117,7 +117,7 @@ async fn a_new_leader_writes_all_that_there_is_and_then_what_is_new() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_store_does_not_take_is_written_later() {
     let mut harness = Harness::start(1);
     harness.reset("a", 4);

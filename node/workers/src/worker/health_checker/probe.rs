@@ -6,10 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use hub_core::delivery::TransportError;
 use hub_core::registry::{CheckKind, Health, HealthCheck};
+use hub_outbound::{Call, CallResponse, MAX_KEPT_BODY, Outbound, SendState, delivery};
 use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Uri};
-
-use hub_outbound::{Call, CallResponse, MAX_KEPT_BODY, Outbound, SendState, delivery};
 
 /// What one check saw; `health` is `None` when the fault was the hub's own and says nothing about the instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,13 +90,13 @@ mod tests {
 
     use super::*;
     use crate::worker::delivery::tests::service;
-    use crate::worker::loopback;
+    use crate::worker::fake_network::{self, Listener};
 
     /// An instance that answers only callers with the key.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_check_sends_the_headers_of_deliveries_unless_it_has_its_own() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
+        let listener = Listener::bind();
+        let url = listener.url();
         let app = Router::new().fallback(async |headers: HeaderMap| {
             let knows = headers.get("x-api-key").is_some_and(|key| key == "k");
             if knows { StatusCode::OK } else { StatusCode::UNAUTHORIZED }
@@ -114,7 +113,7 @@ mod tests {
             (key("other"), Some(key("k")), Health::Passing),
         ] {
             (checked.delivery.headers, checked.health_check.headers) = (delivery, own);
-            let seen = probe(&loopback::client(), &url, &checked.effective_check()).await;
+            let seen = probe(&fake_network::client(), &url, &checked.effective_check()).await;
             assert_eq!(seen.health, Some(health), "{checked:?}");
         }
     }

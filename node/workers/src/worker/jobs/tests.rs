@@ -75,7 +75,7 @@ impl Harness {
     }
 
     fn of(action: Action, formats: Formats, fatal: u32) -> Self {
-        let clock = Arc::new(HubClock::default());
+        let clock = Arc::new(HubClock::paused());
         let control = FakeControl::new(NodeId(1), &clock);
         control.apply(Command::FinishUpgrade(formats));
         let order = JobSpec {
@@ -158,7 +158,7 @@ async fn dies_at(fatal: u32) {
     assert_eq!((job.counts, job.matched), (done, Some(u64::from(DEAD_LETTERS))), "at step {fatal}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wherever_the_leader_dies_each_letter_is_sent_once() {
     let undisturbed = Harness::new(0);
     tokio::select! {
@@ -171,7 +171,7 @@ async fn wherever_the_leader_dies_each_letter_is_sent_once() {
     futures::future::join_all((1..=steps).map(dies_at)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_job_waits_while_the_backlog_is_half_full() {
     let harness = Harness::new(0);
     harness.store.depth.store(6, Ordering::SeqCst);
@@ -187,7 +187,7 @@ async fn a_job_waits_while_the_backlog_is_half_full() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_erasure_runs_before_a_restored_cluster_is_resumed_and_skips_dead_letters() {
     let harness = Harness::of(Action::Erase, Formats::V0_4, 0);
     let hold = RestoreHold { backup_at: Timestamp::EPOCH };
@@ -197,7 +197,7 @@ async fn an_erasure_runs_before_a_restored_cluster_is_resumed_and_skips_dead_let
     assert_eq!(job.counts, JobCounts { done: 0, skipped: DEAD_LETTERS.into(), failed: 0 });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_job_that_is_stopped_leaves_the_rest() {
     let harness = Harness::new(0);
     let told = async {
@@ -221,7 +221,7 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_it() {
     let harness = Harness::of(Action::Replay, Formats::V0_3, 0).with_billing();
     harness.store.depth.store(6, Ordering::SeqCst);
@@ -238,7 +238,7 @@ async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_
     assert!(sent.len() == DEAD_LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn before_the_upgrade_is_finished_a_job_waits_for_all_targets() {
     let harness = Harness::new(0).with_billing();
     harness.store.depth.store(6, Ordering::SeqCst);
@@ -246,7 +246,7 @@ async fn before_the_upgrade_is_finished_a_job_waits_for_all_targets() {
     assert_eq!((job.counts.done, job.deferred.len()), (0, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn scheduled_messages_do_not_block_a_replay() {
     let harness = Harness::new(0);
     harness.store.depth.store(6, Ordering::SeqCst);
@@ -277,7 +277,7 @@ async fn pages(harness: &Harness, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
     pages
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_message_is_chosen_once_whenever_its_target_has_room() {
     for depths in 0..3_u64.pow(4) {
         let harness = Harness::of(Action::Replay, Formats::V0_3, 0);
@@ -297,7 +297,7 @@ async fn each_message_is_chosen_once_whenever_its_target_has_room() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
     let harness = Harness::of(Action::Resend, Formats::V0_3, 0).with_billing();
     for record in harness.store.records.lock().values_mut() {
@@ -307,7 +307,7 @@ async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
     assert_eq!(pages(&harness, |_| {}).await, [vec![10, 7, 4, 1], vec![]]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cancel_job_waits_for_running_attempts_and_counts_each_message_once() {
     let harness = Harness::of(Action::Cancel, Formats::V0_3, 0);
     let set = |numbers: std::ops::RangeInclusive<u128>, status| {

@@ -293,7 +293,7 @@ impl Harness {
 
     /// The same, with a manager that does not run.
     fn prepare(check: HealthCheck) -> (Self, LeaseManager) {
-        let clock = Arc::new(HubClock::default());
+        let clock = Arc::new(HubClock::paused());
         let control = FakeControl::new(ME, &clock);
         control.register("combat", "http://10.0.0.1", check);
         let neighbour = Arc::new(Neighbour::default());
@@ -326,7 +326,7 @@ impl Harness {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lease_that_ends_is_told_and_one_heartbeat_heals() {
     let harness = Harness::start(ttl(1, None));
     harness.control.fails.store(true, Ordering::SeqCst);
@@ -347,7 +347,7 @@ async fn a_lease_that_ends_is_told_and_one_heartbeat_heals() {
     assert_eq!(harness.heartbeat("i9").await, Err(HeartbeatError::Unknown));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_slept_through_an_election_changes_nothing() {
     let (harness, manager) = Harness::prepare(ttl(10, None));
     let begin = harness.clock.instant();
@@ -362,7 +362,7 @@ async fn a_leader_that_slept_through_an_election_changes_nothing() {
     assert!(Harness::instance_is(&harness.control.state.borrow(), Health::Critical));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_stays_critical_goes_and_has_to_register_again() {
     let check = HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) };
     let harness = Harness::start(check.clone());
@@ -381,7 +381,7 @@ async fn what_stays_critical_goes_and_has_to_register_again() {
     assert!(harness.control.proposals.load(Ordering::SeqCst) >= 2, "critical first, then gone");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn heartbeats_follow_the_leader() {
     let harness = Harness::start(ttl(3_600, None));
     harness.heartbeat("i0").await.unwrap();
@@ -399,7 +399,7 @@ async fn heartbeats_follow_the_leader() {
     assert_eq!(harness.control.proposals.load(Ordering::SeqCst), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_heartbeat_for_what_is_checked_otherwise_is_refused() {
     let harness = Harness::start(HealthCheck { kind: CheckKind::Tcp, ..HealthCheck::default() });
     assert_eq!(harness.heartbeat("i0").await, Err(HeartbeatError::NotExpected));
@@ -413,7 +413,7 @@ async fn a_heartbeat_for_what_is_checked_otherwise_is_refused() {
     harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn in_a_restored_cluster_the_time_of_instances_begins_when_it_is_resumed() {
     let harness = Harness::start(HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) });
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });

@@ -83,7 +83,7 @@ impl Harness {
             projection,
             store_name: "the test",
             verify_interval: if looks { Duration::from_millis(20) } else { VERIFY_INTERVAL },
-            clock: Arc::new(HubClock::default()),
+            clock: Arc::new(HubClock::paused()),
         };
         let soft = CancellationToken::new();
         let mut running = JoinSet::new();
@@ -122,7 +122,7 @@ impl Harness {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_copies_all_and_then_what_changes() {
     let mut harness = Harness::new(false);
     harness.set(5, "a", Some(5));
@@ -138,7 +138,7 @@ async fn a_new_leader_copies_all_and_then_what_changes() {
     harness.end().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_lost_is_written_again() {
     let mut harness = Harness::new(true);
     "1 at 5".clone_into(&mut harness.store.holds.lock());
@@ -162,7 +162,7 @@ async fn what_was_lost_is_written_again() {
     harness.end().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_lost_is_found_while_changes_never_pause() {
     let mut harness = Harness::new(true);
     harness.set(5, "a", Some(5));
@@ -186,7 +186,7 @@ async fn what_was_lost_is_found_while_changes_never_pause() {
     harness.end().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_went_while_it_failed_is_removed_later() {
     let mut harness = Harness::new(false);
     harness.set(5, "a", Some(5));
@@ -203,7 +203,7 @@ async fn what_went_while_it_failed_is_removed_later() {
     harness.end().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_could_not_be_written_is_written_later() {
     let mut harness = Harness::new(false);
     harness.store.away.store(true, Ordering::SeqCst);

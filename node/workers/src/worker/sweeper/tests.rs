@@ -70,7 +70,7 @@ pub(super) fn ports(dead: BTreeMap<MessageId, DeadLetter>) -> (Arc<FakeStore>, w
         leadership: None,
         has_pending_results: Arc::new(|| false),
         registry: state,
-        clock: Arc::new(HubClock::default()),
+        clock: Arc::new(HubClock::paused()),
         metrics: prometheus::Registry::new(),
     };
     (store, registry, ports)
@@ -120,7 +120,7 @@ impl Harness {
             leadership: Some(seen),
             has_pending_results: Arc::new(|| false),
             registry: state,
-            clock: Arc::new(HubClock::default()),
+            clock: Arc::new(HubClock::paused()),
             metrics: metrics.clone(),
         };
         let options = Options {
@@ -159,7 +159,7 @@ impl Harness {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sweeps_at_once_when_it_comes_to_lead() {
     let mut harness = Harness::start(vec![]);
     assert!(!harness.swept().await, "the first sweep comes by itself");
@@ -175,7 +175,7 @@ async fn sweeps_at_once_when_it_comes_to_lead() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn goes_on_while_there_is_more_and_after_a_failure() {
     let more = SweepReport { expired: 2, dead_lettered: 3, pruned: 4, more: true, ..SweepReport::default() };
     // Taken from the end.
@@ -193,7 +193,7 @@ async fn goes_on_while_there_is_more_and_after_a_failure() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn logs_the_messages_that_it_gave_up_by_service_and_reason() {
     let log = LogCapture::start();
     let dead = |service: &str, reason| (service.parse().unwrap(), reason, 2);
@@ -212,7 +212,7 @@ async fn logs_the_messages_that_it_gave_up_by_service_and_reason() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn does_not_rest_while_there_are_more_old_records() {
     let mut harness = Harness::start(vec![]);
     harness.swept().await;
@@ -220,7 +220,7 @@ async fn does_not_rest_while_there_are_more_old_records() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restored_cluster_keeps_everything_until_it_is_resumed() {
     let mut harness = Harness::start(vec![]);
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });

@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_recovered_participant_gets_more_calls_step_by_step() {
         let limiter = CallLimiter::default();
         let first = limiter.acquire(|| Some(1)).await;
@@ -131,7 +131,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_tries_with_backoff_until_it_goes_well() {
         let limiter = CallLimiter::default();
         for delay_ms in [0, 50, 100, 200] {

@@ -51,7 +51,7 @@ pub(super) fn half_open(harness: &Harness, epoch: u64, node: hub_core::id::NodeI
     Record { epoch, phase: Phase::HalfOpen { opened_at: now, probe }, ..Record::default() }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_open_breaker_parks_and_spends_no_attempt_until_it_closes() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -77,7 +77,7 @@ async fn an_open_breaker_parks_and_spends_no_attempt_until_it_closes() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_that_asks_for_hours_gets_five_minutes_or_less_after_a_reset() {
     let target = Target::start(|number| match number {
         0 => Action::With(503, "retry-after", "36000".to_owned()),
@@ -120,7 +120,7 @@ async fn a_target_that_asks_for_hours_gets_five_minutes_or_less_after_a_reset() 
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_breaker_waits_for_no_pause_that_came_with_a_success() {
     let target = Target::start(|number| match number {
         0 => Action::With(202, "retry-after", "3600".to_owned()),
@@ -140,7 +140,7 @@ async fn a_breaker_waits_for_no_pause_that_came_with_a_success() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_test_is_not_logged_as_a_dead_letter() {
     let log = LogCapture::start();
     let target = Target::start(|_| Action::Status(500)).await;
@@ -158,7 +158,7 @@ async fn a_failed_test_is_not_logged_as_a_dead_letter() {
     assert!(matches!(dead[..], [line] if line.contains("service=used")), "{log}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_stops_by_itself_the_moment_its_verdict_turns() {
     let target = Target::start(|_| Action::Status(502)).await;
     let harness = Harness::start(Options::default()).await;
@@ -184,7 +184,7 @@ async fn a_node_stops_by_itself_the_moment_its_verdict_turns() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failed_tests_of_a_service_never_hold_back_its_messages() {
     let target = Target::start(|number| Action::Status(if number < 20 { 500 } else { 200 })).await;
     let harness = Harness::start(Options::default()).await;
@@ -203,7 +203,7 @@ async fn failed_tests_of_a_service_never_hold_back_its_messages() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn messages_of_the_same_type_from_a_sender_are_no_tests() {
     let target = Target::start(|_| Action::Status(500)).await;
     let harness = Harness::start(Options::default()).await;
@@ -215,7 +215,7 @@ async fn messages_of_the_same_type_from_a_sender_are_no_tests() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_to_a_test_pauses_nothing() {
     let target = Target::start(|number| match number {
         0 => Action::Status(410),
@@ -236,7 +236,7 @@ async fn an_answer_to_a_test_pauses_nothing() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_holder_of_the_probe_sends_one_message_and_the_others_wait() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -264,7 +264,7 @@ async fn the_holder_of_the_probe_sends_one_message_and_the_others_wait() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_test_that_is_the_probe_keeps_the_lease_until_its_answer_and_leaves_it_unused() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -282,7 +282,7 @@ async fn a_test_that_is_the_probe_keeps_the_lease_until_its_answer_and_leaves_it
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_failed_as_the_probe_stays_behind_whatever_its_priority() {
     let target = Target::start(|_| Action::Status(500)).await;
     let harness = Harness::start(Options::default()).await;

@@ -4,11 +4,10 @@ use std::sync::atomic::AtomicUsize;
 
 use futures::future::join_all;
 use hub_core::delivery::AttemptOutcome;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-use super::target::refusing;
 use super::*;
+use crate::worker::fake_network::{Listener, refusing_url};
 
 /// What a server does after its response.
 #[derive(Clone, Copy, Debug)]
@@ -52,15 +51,11 @@ const FAILURE_MODES: [(&str, &str, AfterResponse); 17] = [
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Messages until the node should know, and those that are counted.
 const MESSAGES: (usize, usize) = (150, 100);
-/// Until all of the first messages were attempted and half of them have arrived, on a busy machine.
-const WARM_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two messages.
 const SEND_INTERVAL: Duration = Duration::from_millis(10);
-/// An instance that is left out is tried again after this time at the earliest.
-const TRIAL_DELAY: Duration = Duration::from_secs(5);
 
 /// Reads one request with a `content-length`; false at the end of the connection.
-async fn read_request(stream: &mut TcpStream) -> bool {
+async fn read_request(stream: &mut DuplexStream) -> bool {
     let mut seen = Vec::new();
     loop {
         match stream.read_buf(&mut seen).await {
@@ -77,17 +72,22 @@ async fn read_request(stream: &mut TcpStream) -> bool {
 }
 
 /// Answers each request so, and counts them.
-async fn serve(
+fn serve(
     response: &'static str,
     then: AfterResponse,
     count: Arc<AtomicUsize>,
     tasks: &mut JoinSet<()>,
 ) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut listener = Listener::bind();
+    let url = listener.url();
+    if matches!(then, AfterResponse::Reset) {
+        listener.reset_on_close();
+    }
+
     tasks.spawn(async move {
         let mut open = JoinSet::new();
-        while let Ok((mut stream, _)) = listener.accept().await {
+        loop {
+            let mut stream = listener.accept().await;
             let count = Arc::clone(&count);
             open.spawn(async move {
                 while read_request(&mut stream).await {
@@ -96,8 +96,7 @@ async fn serve(
                     let _ = stream.write_all(response.as_bytes()).await;
                     match then {
                         AfterResponse::Stay => {}
-                        AfterResponse::Close => return,
-                        AfterResponse::Reset => return stream.set_zero_linger().unwrap(),
+                        AfterResponse::Close | AfterResponse::Reset => return,
                     }
                 }
             });
@@ -115,18 +114,15 @@ async fn assert_healthy_share(
     let bad = Arc::<AtomicUsize>::default();
     let good = Arc::<AtomicUsize>::default();
     let mut urls = Vec::new();
-    let mut held = Vec::new();
     for _ in 1..count {
         if name == "refuses" {
-            let (socket, url) = refusing();
-            held.push(socket);
-            urls.push(url);
+            urls.push(refusing_url());
         } else {
-            urls.push(serve(response, then, Arc::clone(&bad), &mut servers).await);
+            urls.push(serve(response, then, Arc::clone(&bad), &mut servers));
         }
     }
     let fine = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
-    urls.push(serve(fine, AfterResponse::Stay, Arc::clone(&good), &mut servers).await);
+    urls.push(serve(fine, AfterResponse::Stay, Arc::clone(&good), &mut servers));
     let harness = Harness::start(Options::default()).await;
     harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
     let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
@@ -136,7 +132,6 @@ async fn assert_healthy_share(
     harness.register(combat);
 
     let mut pace = tokio::time::interval(SEND_INTERVAL);
-    let begin = pace.tick().await;
     let send = async |pace: &mut tokio::time::Interval, count: usize| {
         for _ in 0..count {
             pace.tick().await;
@@ -151,34 +146,16 @@ async fn assert_healthy_share(
     };
     let attempts = || [good.load(Ordering::SeqCst), bad.load(Ordering::SeqCst) + refused()];
     send(&mut pace, MESSAGES.0).await;
-    // On a busy machine, many of the first messages still wait for a slot. They do not count.
-    let learned = async {
-        while good.load(Ordering::SeqCst) < MESSAGES.0 / 2 || attempts().iter().sum::<usize>() < MESSAGES.0 {
-            pace.tick().await;
-        }
-    };
-    if tokio::time::timeout(WARM_UP_TIMEOUT, learned).await.is_err() {
-        return Err(format!(
-            "{name}, {count} instances: {:?} good and bad after {WARM_UP_TIMEOUT:?}",
-            attempts()
-        ));
-    }
     let before = attempts();
     send(&mut pace, MESSAGES.1).await;
     let all = MESSAGES.0 + MESSAGES.1;
     let arrived = |rows: &[queue::Row]| rows.iter().filter(|row| row.status == Status::Delivered).count();
     harness.queue.wait(&format!("{name}: all"), |rows| arrived(rows) == all).await;
     let after = attempts();
-    // Not from the ticks: on a busy machine, they lag behind.
-    let took = begin.elapsed();
     harness.finish().await;
     let [good, bad] = [0, 1].map(|which| after[which] - before[which]);
-    // On a busy machine the messages take so long that the others are tried again.
-    let trials = (count - 1) * usize::try_from(took.as_secs() / TRIAL_DELAY.as_secs()).unwrap();
-    let text = format!(
-        "{name}, {count} instances: {good} good, {bad} bad, up to {trials} trials, before {before:?}"
-    );
-    if good * 100 >= (good + bad.saturating_sub(trials)) * 95 { Ok(()) } else { Err(text) }
+    let text = format!("{name}, {count} instances: {good} good, {bad} bad, before {before:?}");
+    if good * 100 >= (good + bad) * 95 { Ok(()) } else { Err(text) }
 }
 
 async fn all_but_one_of(count: usize) {
@@ -187,17 +164,17 @@ async fn all_but_one_of(count: usize) {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_of_two_that_works_gets_the_messages() {
     all_but_one_of(2).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_of_three_that_works_gets_the_messages() {
     all_but_one_of(3).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_of_ten_that_works_gets_the_messages() {
     all_but_one_of(10).await;
 }

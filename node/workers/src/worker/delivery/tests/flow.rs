@@ -23,7 +23,7 @@ fn all(status: Status, count: usize) -> impl Fn(&[queue::Row]) -> bool {
     move |rows| rows.iter().filter(|row| row.status == status).count() == count
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_backlog_is_delivered_in_batches_over_few_connections() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start_following(Options::default());
@@ -43,7 +43,7 @@ async fn a_backlog_is_delivered_in_batches_over_few_connections() {
     harness.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_slow_target_takes_its_share_of_slots_and_no_more() {
     let slow = Target::start(|_| Action::WhenOpened).await;
     let quick = Target::start(|_| Action::Status(200)).await;
@@ -69,7 +69,7 @@ async fn a_slow_target_takes_its_share_of_slots_and_no_more() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn paused_and_unregistered_targets_wait_and_go_on_by_themselves() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -88,7 +88,7 @@ async fn paused_and_unregistered_targets_wait_and_go_on_by_themselves() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scheduled_message_wakes_the_dispatcher_when_it_is_due() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -104,7 +104,7 @@ async fn a_scheduled_message_wakes_the_dispatcher_when_it_is_due() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_message_goes_to_another_instance_next() {
     let bad = Target::start(|_| Action::Status(500)).await;
     let good = Target::start(|_| Action::Status(200)).await;
@@ -119,7 +119,7 @@ async fn a_failed_message_goes_to_another_instance_next() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_message_is_not_sent() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -133,7 +133,7 @@ async fn an_expired_message_is_not_sent() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_claim_whose_lease_is_too_short_is_given_back_and_claimed_anew() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -148,7 +148,7 @@ async fn a_claim_whose_lease_is_too_short_is_given_back_and_claimed_anew() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn settles_are_repeated_until_they_are_known_and_claims_until_they_work() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -168,7 +168,7 @@ async fn settles_are_repeated_until_they_are_known_and_claims_until_they_work() 
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_result_counts_however_long_the_store_was_away() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -195,7 +195,7 @@ async fn a_result_counts_however_long_the_store_was_away() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_settle_after_the_claim_is_over_is_counted() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -208,7 +208,7 @@ async fn a_settle_after_the_claim_is_over_is_counted() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slots_are_granted_only_while_delivering_and_only_for_who_may_be_called() {
     let harness = Harness::start_following(Options::default());
     let name: ServiceName = "combat".parse().unwrap();
@@ -234,7 +234,7 @@ async fn slots_are_granted_only_while_delivering_and_only_for_who_may_be_called(
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_due_later_than_others_of_its_target_is_not_forgotten() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start_following(Options::default());
@@ -253,7 +253,7 @@ async fn a_message_due_later_than_others_of_its_target_is_not_forgotten() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_answer_to_a_message_that_expires_meanwhile_still_counts() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;

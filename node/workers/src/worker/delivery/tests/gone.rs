@@ -8,7 +8,7 @@ use hub_core::registry::{HealthCheck, KeyFormat, PauseCause};
 use super::target::{Action, Target};
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_service_that_is_gone_is_paused_until_it_registers_again() {
     let target = Target::start(|number| Action::Status(if number == 0 { 410 } else { 200 })).await;
     let harness = Harness::start(Options::default()).await;
@@ -32,7 +32,7 @@ async fn a_service_that_is_gone_is_paused_until_it_registers_again() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_gets_410_again_after_a_resume_lets_the_others_go_first_and_is_given_up() {
     let target = Target::failing_bad(Action::Status(410)).await;
     let harness = Harness::start(Options::default()).await;
@@ -60,7 +60,7 @@ async fn a_message_that_gets_410_again_after_a_resume_lets_the_others_go_first_a
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_key_is_in_quotes_where_the_service_asks_for_it() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;

@@ -6,8 +6,9 @@ use hub_core::id::InstanceId;
 use hub_core::port::BreakerView;
 use hub_core::registry::Health;
 
-use super::target::{Action, Target, refusing};
+use super::target::{Action, Target};
 use super::*;
+use crate::worker::fake_network::refusing_url;
 
 const NAME: &str = "combat";
 
@@ -68,9 +69,9 @@ impl Harness {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_that_refuses_connections_costs_a_slow_one_nothing() {
-    let (_held, dead) = refusing();
+    let dead = refusing_url();
     let slow = Target::start(|_| Action::WhenOpened).await;
     let harness = start(&[&dead, &slow.url]).await;
     harness.delivers_by(&slow).await;
@@ -79,7 +80,7 @@ async fn one_that_refuses_connections_costs_a_slow_one_nothing() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_healthy_one_of_three_gets_the_messages() {
     let one = Target::start(|_| Action::Status(500)).await;
     let other = Target::start(|_| Action::Status(500)).await;
@@ -91,11 +92,11 @@ async fn the_healthy_one_of_three_gets_the_messages() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn in_protected_mode_the_one_that_passes_goes_first() {
-    let dead = [refusing(), refusing(), refusing()];
+    let dead = [refusing_url(), refusing_url(), refusing_url()];
     let slow = Target::start(|_| Action::WhenOpened).await;
-    let harness = start(&[&dead[0].1, &dead[1].1, &dead[2].1, &slow.url]).await;
+    let harness = start(&[&dead[0], &dead[1], &dead[2], &slow.url]).await;
     harness.change(NAME, |service| {
         for id in ["i0", "i1", "i2"] {
             let id: InstanceId = id.parse().unwrap();
@@ -111,7 +112,7 @@ async fn in_protected_mode_the_one_that_passes_goes_first() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn when_all_fail_the_breaker_opens_and_each_is_probed_in_turn() {
     let is_well = Arc::new(AtomicBool::new(false));
     let well = Arc::clone(&is_well);
@@ -142,7 +143,7 @@ async fn when_all_fail_the_breaker_opens_and_each_is_probed_in_turn() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_that_comes_back_gets_its_share_again() {
     let is_well = Arc::new(AtomicBool::new(false));
     let well = Arc::clone(&is_well);
@@ -169,7 +170,7 @@ async fn one_that_comes_back_gets_its_share_again() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_one_that_asks_for_it_is_left_alone() {
     let busy = Target::start(|_| Action::With(429, "retry-after", "30".to_owned())).await;
     let good = Target::start(|_| Action::Status(200)).await;

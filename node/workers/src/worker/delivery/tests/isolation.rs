@@ -52,7 +52,7 @@ fn persistent(name: &str, target: &Target) -> Service {
     service
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_bad_message_neither_stops_nor_slows_its_service() {
     let target = Target::failing_bad(Action::Status(500)).await;
     let harness = Harness::with_default_breakers().await;
@@ -68,7 +68,7 @@ async fn one_bad_message_neither_stops_nor_slows_its_service() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn good_messages_pass_a_burst_of_bad_ones() {
     let target = Target::failing_bad(Action::Status(500)).await;
     let harness = Harness::with_default_breakers().await;
@@ -85,7 +85,7 @@ async fn good_messages_pass_a_burst_of_bad_ones() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn good_messages_overtake_bad_ones_that_hang() {
     let target = Target::failing_bad(Action::WhenOpened).await;
     let harness = Harness::with_default_breakers().await;
@@ -103,7 +103,7 @@ async fn good_messages_overtake_bad_ones_that_hang() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_probe_is_the_newest_message_that_has_not_failed() {
     let target = Target::failing_bad(Action::Status(500)).await;
     let harness = Harness::start(Options::default()).await;
@@ -121,7 +121,7 @@ async fn the_probe_is_the_newest_message_that_has_not_failed() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wrong_secret_stops_deliveries_and_leaves_messages_their_retries() {
     let target = Target::start(|_| Action::Status(401)).await;
     let harness = Harness::with_default_breakers().await;
@@ -134,7 +134,7 @@ async fn a_wrong_secret_stops_deliveries_and_leaves_messages_their_retries() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_attempt_gets_its_full_time_although_its_message_expires() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -149,7 +149,7 @@ async fn an_attempt_gets_its_full_time_although_its_message_expires() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn services_that_never_answer_leave_a_slot_to_a_healthy_one() {
     let hanging = Target::start(|_| Action::WhenOpened).await;
     let healthy = Target::start(|_| Action::Status(200)).await;

@@ -1,4 +1,4 @@
-//! The dispatcher over a queue in memory and real targets on loopback.
+//! The dispatcher over a queue and HTTP targets in memory, with paused time.
 
 mod breakers;
 mod failing_instances;
@@ -39,10 +39,9 @@ use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::fake_control::FakeControl;
-use crate::worker::{breaker, loopback};
+use crate::worker::{breaker, fake_network};
 
 /// The node's clock, which a test can set ahead.
-#[derive(Default)]
 struct TestClock {
     clock: HubClock,
     ahead_ms: AtomicU64,
@@ -103,11 +102,11 @@ impl Harness {
 
     /// The same, on a node that does not lead.
     fn start_following(options: Options) -> Self {
-        let clock = Arc::new(TestClock::default());
+        let clock = Arc::new(TestClock { clock: HubClock::paused(), ahead_ms: AtomicU64::new(0) });
         let ids = Arc::new(Ids::new());
         // Targets may fail often in these tests without opening a breaker.
         let patient = Config { failure_threshold: 1_000, min_calls: 10_000, ..Config::default() };
-        let control = FakeControl::new(NODE, &Arc::new(HubClock::default()));
+        let control = FakeControl::new(NODE, &Arc::new(HubClock::paused()));
         let registry = control.state.clone();
         registry.send_replace(State { breaker_defaults: patient, ..State::default() });
         let queue = FakeQueue::new(clock.clone());
@@ -118,7 +117,7 @@ impl Harness {
             stats: Recorder::new(clock.clone()),
             queue: queue.clone(),
             control: control.clone(),
-            outbound: loopback::client(),
+            outbound: fake_network::client(),
             permits: Arc::new(LocalCache::new(clock.clone(), Arc::new(|| 1))),
             ids: ids.clone(),
             node: NODE,

@@ -11,7 +11,7 @@ fn limited(url: &str, each_second: u32) -> Service {
     service
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deliveries_keep_to_the_rate_of_their_service() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
@@ -28,7 +28,7 @@ async fn deliveries_keep_to_the_rate_of_their_service() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_waits_for_a_rate_holds_nobody_up_and_goes_when_it_is_lifted() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;

@@ -82,7 +82,7 @@ fn health(url: &str, health: Health) -> Command {
     Command::SetHealth(vec![HealthChange { service, instance, url: url.into(), health }])
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_health_check_or_a_heartbeat() {
     for kind in [CheckKind::Http, CheckKind::Ttl] {
         delivers_after(kind, None, |harness, url| {
@@ -93,7 +93,7 @@ async fn after_a_health_check_or_a_heartbeat() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_the_same_registration_once_more() {
     delivers_after(CheckKind::None, None, |harness, url| {
         harness.control.register("back", url, HealthCheck::default());
@@ -101,7 +101,7 @@ async fn after_the_same_registration_once_more() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_pause() {
     let paused = |paused| Command::SetPaused { service: "back".parse().unwrap(), paused };
     delivers_after(CheckKind::None, Some(paused(true)), |harness, _| {
@@ -110,7 +110,7 @@ async fn after_a_pause() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_an_instance_was_under_maintenance() {
     let service = "back".parse::<ServiceName>().unwrap();
     let instance = "i0".parse::<hub_core::id::InstanceId>().unwrap();
@@ -123,7 +123,7 @@ async fn after_an_instance_was_under_maintenance() {
         .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_an_operator_closed_the_breaker() {
     for change in [BreakerChange::Reset, BreakerChange::Mode { mode: Mode::ForcedClosed, until: None }] {
         delivers_after(CheckKind::None, None, |harness, _| drop(harness.control.apply(ordered(change))))
@@ -131,7 +131,7 @@ async fn after_an_operator_closed_the_breaker() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reset_brings_the_message_of_the_failed_probe_forward() {
     let target = Target::start(|number| Action::Status(if number == 0 { 500 } else { 200 })).await;
     let harness = Harness::start(Options::default()).await;
@@ -169,7 +169,7 @@ async fn a_reset_brings_the_message_of_the_failed_probe_forward() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_that_asked_for_time_gets_it_unless_an_operator_resets() {
     let target = Target::start(|number| match number {
         0 => Action::With(503, "retry-after", "200".to_owned()),
@@ -192,7 +192,7 @@ async fn a_target_that_asked_for_time_gets_it_unless_an_operator_resets() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_attempt_that_was_brought_forward_uses_no_retry() {
     let target = Target::start(|_| Action::Status(502)).await;
     let harness = Harness::start(Options::default()).await;
@@ -211,7 +211,7 @@ async fn an_attempt_that_was_brought_forward_uses_no_retry() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_service_with_many_retries_holds_up_no_other() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;

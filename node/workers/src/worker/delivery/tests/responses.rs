@@ -9,10 +9,11 @@ use hub_core::registry::Secret;
 use hub_core::time::Timestamp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::target::{Action, Target, refusing};
+use super::target::{Action, Target};
 use super::*;
+use crate::worker::fake_network::{Listener, refusing_url};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_gets_the_message_with_all_its_headers() {
     let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
@@ -78,7 +79,7 @@ async fn a_target_gets_the_message_with_all_its_headers() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_answer_has_its_end() {
     let cases: [(u16, Status, AttemptOutcome); 10] = [
         (200, Status::Delivered, AttemptOutcome::Delivered),
@@ -119,7 +120,7 @@ async fn each_answer_has_its_end() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferral_is_a_retry_until_the_upgrade_is_finished() {
     let defers = |number| {
         if number == 0 { Action::With(202, "hub-defer", "600".to_owned()) } else { Action::Status(202) }
@@ -136,7 +137,7 @@ async fn a_deferral_is_a_retry_until_the_upgrade_is_finished() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deferral_with_any_2xx_passes_the_claim_to_the_consumer_and_frees_the_slot() {
     let target = Target::start(|_| Action::With(200, "hub-defer", "600".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
@@ -157,11 +158,11 @@ async fn a_deferral_with_any_2xx_passes_the_claim_to_the_consumer_and_frees_the_
 
 /// Delivers a message with `keep_reply` to a target that writes these parts of a response, with a pause between two.
 async fn attempt_with_reply(parts: Vec<Vec<u8>>) -> Attempt {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut listener = Listener::bind();
+    let url = listener.url();
     let mut server = tokio::task::JoinSet::new();
     server.spawn(async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut stream = listener.accept().await;
         stream.read_exact(&mut [0; 64]).await.unwrap();
         for part in parts {
             stream.write_all(&part).await.unwrap();
@@ -179,7 +180,7 @@ async fn attempt_with_reply(parts: Vec<Vec<u8>>) -> Attempt {
     end.attempt.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reply_is_kept_whole_or_not_at_all() {
     let head = |status: u16, length: usize| {
         format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n").into_bytes()
@@ -206,7 +207,7 @@ async fn a_reply_is_kept_whole_or_not_at_all() {
     futures::future::join_all(checks).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_with_more_retries_than_it_may_have_becomes_a_dead_letter_without_a_call() {
     let target = Target::start(|_| Action::With(503, "retry-after", "2".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
@@ -223,14 +224,15 @@ async fn a_message_with_more_retries_than_it_may_have_becomes_a_dead_letter_with
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_whose_body_never_ends_delivers_once() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut listener = Listener::bind();
+    let url = listener.url();
     let mut server = tokio::task::JoinSet::new();
     server.spawn(async move {
         let mut open = Vec::new();
-        while let Ok((mut stream, _)) = listener.accept().await {
+        loop {
+            let mut stream = listener.accept().await;
             stream.read_exact(&mut [0; 64]).await.unwrap();
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nhalf").await.unwrap();
             open.push(stream);
@@ -246,7 +248,7 @@ async fn an_answer_whose_body_never_ends_delivers_once() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn attempts_are_numbered_and_retried_until_delivered() {
     let target = Target::start(|number| Action::Status(if number < 2 { 500 } else { 200 })).await;
     let harness = Harness::start(Options::default()).await;
@@ -260,7 +262,7 @@ async fn attempts_are_numbered_and_retried_until_delivered() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn retry_after_is_honoured_in_seconds_and_as_a_date_and_slows_the_target() {
     let in_an_hour = std::time::UNIX_EPOCH + Duration::from_secs(4_000_000_000);
     for (value, at_least) in
@@ -283,10 +285,10 @@ async fn retry_after_is_honoured_in_seconds_and_as_a_date_and_slows_the_target()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_that_is_not_there_was_certainly_not_reached() {
     let harness = Harness::start(Options::default()).await;
-    let (_held, url) = refusing();
+    let url = refusing_url();
     harness.register(service("absent", &[&url]));
     let id = harness.send(harness.message("absent"));
     let row = harness.wait_status(id, Status::DeadLetter).await;
@@ -299,7 +301,7 @@ async fn a_target_that_is_not_there_was_certainly_not_reached() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_that_is_silent_may_have_got_it() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -313,7 +315,7 @@ async fn a_target_that_is_silent_may_have_got_it() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_address_that_is_refused_costs_no_retry_and_rests_the_target() {
     let harness = Harness::start(Options::default()).await;
     let target = Target::start(|_| Action::Status(200)).await;
@@ -330,7 +332,7 @@ async fn an_address_that_is_refused_costs_no_retry_and_rests_the_target() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
     let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
@@ -348,7 +350,7 @@ async fn the_message_of_a_saga_that_a_restore_has_stopped_is_not_sent() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_publication_is_not_sent_to_a_service_that_has_the_name_of_its_topic() {
     let target = Target::start(|_| Action::With(200, "x-any", "1".to_owned())).await;
     let harness = Harness::start(Options::default()).await;

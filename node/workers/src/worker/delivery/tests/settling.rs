@@ -12,7 +12,7 @@ async fn after_a_write(options: Options) -> (Harness, Target) {
     (harness, target)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn results_wait_until_half_a_batch_is_there_or_the_node_stops() {
     let (harness, target) = after_a_write(Options { settle_batch: 6, ..Options::default() }).await;
     let mut ids = Vec::new();
@@ -28,7 +28,7 @@ async fn results_wait_until_half_a_batch_is_there_or_the_node_stops() {
     assert_eq!(queue.settles(), [1, 3, 1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn results_that_the_queue_waits_for_are_written_at_once() {
     let (harness, _target) = after_a_write(Options::default()).await;
     harness.queue.prefetches.store(true, Ordering::SeqCst);
@@ -37,7 +37,7 @@ async fn results_that_the_queue_waits_for_are_written_at_once() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_result_that_the_store_refuses_is_named_and_holds_up_no_other() {
     let (harness, target) = after_a_write(Options { settle_batch: 8, ..Options::default() }).await;
     let messages: Vec<_> = (0..4).map(|_| harness.message("combat")).collect();

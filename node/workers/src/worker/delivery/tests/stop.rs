@@ -6,7 +6,7 @@ use hub_core::port::DeliverySlots;
 use super::target::{Action, Target};
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drain_waits_for_attempts_under_way_and_starts_none() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let mut harness = Harness::start(Options::default()).await;
@@ -33,7 +33,7 @@ async fn a_drain_waits_for_attempts_under_way_and_starts_none() {
     assert_eq!((target.requests().len(), harness.handle.slots_used()), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn giving_up_leaves_attempts_due_again_and_says_that_they_may_have_arrived() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let mut harness = Harness::start(Options::default()).await;
@@ -48,7 +48,7 @@ async fn giving_up_leaves_attempts_due_again_and_says_that_they_may_have_arrived
     assert_eq!(harness.handle.slots_used(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_lost_the_lead_settles_what_runs_and_starts_nothing() {
     let target = Target::start(|_| Action::WhenOpened).await;
     let harness = Harness::start(Options::default()).await;
@@ -69,7 +69,7 @@ async fn a_node_that_lost_the_lead_settles_what_runs_and_starts_nothing() {
     harness.finish().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_panic_while_results_are_written_ends_the_dispatcher() {
     let target = Target::start(|_| Action::Status(200)).await;
     let mut harness = Harness::start(Options::default()).await;

@@ -1,19 +1,20 @@
-//! A target on loopback that answers by script, and remembers what it received.
+//! A target that answers by script, and remembers what it received.
 
-use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{ConnectInfo, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use axum::serve::ListenerExt;
 use parking_lot::Mutex;
-use tokio::net::TcpSocket;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+
+use crate::worker::fake_network::Listener;
 
 /// One request as it arrived.
 #[derive(Clone, Debug)]
@@ -21,7 +22,6 @@ pub(super) struct ReceivedRequest {
     pub(super) path: String,
     pub(super) headers: HeaderMap,
     pub(super) body: String,
-    from: SocketAddr,
 }
 
 /// What to do with the nth request (from 0).
@@ -45,6 +45,7 @@ struct Shared {
 pub(super) struct Target {
     pub(super) url: String,
     shared: Shared,
+    connections: Arc<AtomicUsize>,
     _server: JoinSet<()>,
 }
 
@@ -55,17 +56,21 @@ impl Target {
 
     /// A target whose script also sees the body of the request.
     pub(super) async fn by_request(script: impl Fn(usize, &str) -> Action + Send + Sync + 'static) -> Self {
-        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
+        let listener = Listener::bind();
+        let url = listener.url();
         let shared =
             Shared { script: Arc::new(script), got: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
         let app = Router::new().fallback(respond).with_state(shared.clone());
-        let mut server = JoinSet::new();
-        server.spawn(async move {
-            let service = app.into_make_service_with_connect_info::<SocketAddr>();
-            axum::serve(listener, service).await.unwrap();
+
+        let connections = Arc::<AtomicUsize>::default();
+        let accepted = Arc::clone(&connections);
+        let listener = listener.tap_io(move |_| {
+            accepted.fetch_add(1, Ordering::SeqCst);
         });
-        Self { url, shared, _server: server }
+
+        let mut server = JoinSet::new();
+        server.spawn(async move { axum::serve(listener, app).await.unwrap() });
+        Self { url, shared, connections, _server: server }
     }
 
     pub(super) fn requests(&self) -> Vec<ReceivedRequest> {
@@ -88,21 +93,15 @@ impl Target {
     }
 
     pub(super) fn connections(&self) -> usize {
-        self.requests().iter().map(|got| got.from).collect::<BTreeSet<_>>().len()
+        self.connections.load(Ordering::SeqCst)
     }
 }
 
-async fn respond(
-    State(shared): State<Shared>,
-    ConnectInfo(from): ConnectInfo<SocketAddr>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Response {
+async fn respond(State(shared): State<Shared>, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
     let body = String::from_utf8(body.to_vec()).unwrap();
     let number = {
         let mut got = shared.got.lock();
-        got.push(ReceivedRequest { path: uri.path().to_owned(), headers, body: body.clone(), from });
+        got.push(ReceivedRequest { path: uri.path().to_owned(), headers, body: body.clone() });
         got.len() - 1
     };
     let status = |code| StatusCode::from_u16(code).unwrap();
@@ -115,12 +114,4 @@ async fn respond(
             StatusCode::OK.into_response()
         }
     }
-}
-
-/// An address that refuses connections while it is held.
-pub(super) fn refusing() -> (TcpSocket, String) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let url = format!("http://{}", socket.local_addr().unwrap());
-    (socket, url)
 }

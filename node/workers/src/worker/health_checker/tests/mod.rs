@@ -1,8 +1,7 @@
-//! The checker, with real instances on loopback and a control group in memory.
+//! The checker, with HTTP instances and a control group in memory.
 
 mod schedule;
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -31,6 +30,7 @@ use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::delivery::tests::service;
+use crate::worker::fake_network::Listener;
 use crate::worker::leases;
 
 const ME: NodeId = NodeId(1);
@@ -244,8 +244,8 @@ impl Harness {
     /// The same in a cluster of `nodes`.
     async fn among(nodes: u64, check: HealthCheck, fail: u32, refuse: u32) -> Self {
         let response = Arc::new(AtomicU16::new(500));
-        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
+        let listener = Listener::bind();
+        let url = listener.url();
         let answers = Arc::clone(&response);
         let app = Router::new().fallback(move || {
             let code = StatusCode::from_u16(answers.load(Ordering::SeqCst)).unwrap();
@@ -273,7 +273,7 @@ impl Harness {
             registry: control.state.subscribe(),
             control: control.clone(),
             neighbours: others.clone(),
-            clock: Arc::new(HubClock::default()),
+            clock: Arc::new(HubClock::paused()),
             ids: Arc::new(Ids::new()),
             metrics: metrics.clone(),
         };
@@ -284,8 +284,8 @@ impl Harness {
             cluster: Arc::new(Cluster(nodes)),
             neighbours: others.clone(),
             leases,
-            outbound: crate::worker::loopback::client(),
-            clock: Arc::new(HubClock::default()),
+            outbound: crate::worker::fake_network::client(),
+            clock: Arc::new(HubClock::paused()),
             ids: Arc::new(NoJitter(Ids::new())),
             metrics,
         };
@@ -297,7 +297,7 @@ impl Harness {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_instance_that_fails_is_taken_out_and_one_that_recovers_comes_back() {
     let mut harness = Harness::start(quick(), 0, 0).await;
     wait_for_health(&mut harness.view, Health::Critical).await;
@@ -310,7 +310,7 @@ async fn an_instance_that_fails_is_taken_out_and_one_that_recovers_comes_back() 
     harness.tokens.soft.cancel();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_that_failed_or_was_refused_is_told_again_without_another_check() {
     let rare = HealthCheck { interval_s: 3_600, unhealthy: 1, ..quick() };
     let mut harness = Harness::start(rare, 1, 1).await;
@@ -320,7 +320,7 @@ async fn a_change_that_failed_or_was_refused_is_told_again_without_another_check
 }
 
 /// A node that is cut off from the others sees every check fail.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_takes_nobody_out() {
     let mut harness = Harness::start(quick(), 0, 0).await;
     harness.control.leaderless.store(true, Ordering::SeqCst);
@@ -341,7 +341,7 @@ async fn a_node_that_is_cut_off_takes_nobody_out() {
     harness.tokens.soft.cancel();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_peers_an_instance_is_critical_only_while_there_is_a_leader() {
     let (_, service, instance) = one("combat");
     let doubt = Suspect { key: (service, instance), url: "http://10.0.0.1".into(), timeout_s: 1, round: 0 };
@@ -364,7 +364,7 @@ fn one(name: &str) -> (State, ServiceName, InstanceId) {
     (state, name, "i0".parse().unwrap())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
     let mut harness = Harness::among(3, quick(), 0, 0).await;
     *harness.others.sees.lock() = Some(Health::Passing);
@@ -384,7 +384,7 @@ async fn a_node_that_alone_sees_an_instance_fail_takes_nobody_out() {
     harness.tokens.soft.cancel();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_is_enough_where_only_that_is_checked() {
     let check = HealthCheck { kind: CheckKind::Tcp, ..quick() };
     let harness = Harness::start(check, 0, 0).await;
@@ -404,7 +404,7 @@ async fn a_connection_is_enough_where_only_that_is_checked() {
     harness.tokens.soft.cancel();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restored_cluster_checks_nobody_until_it_is_resumed() {
     let mut harness = Harness::start(quick(), 0, 0).await;
     let restore_hold = Some(RestoreHold { backup_at: Timestamp::EPOCH });

@@ -55,7 +55,7 @@ async fn round(limits: DeadLetterLimits, count: u32) -> (usize, [u64; 2]) {
     (left.len(), ["age", "bytes"].map(|limit| dead_letters.dropped.with_label_values(&[limit]).get()))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_old_go_and_the_oldest_of_too_many() {
     let of = |hours: Option<u32>, bytes| DeadLetterLimits { age: hours.map(|hours| HOUR * hours), bytes };
     for (limits, count, expected) in [
@@ -72,7 +72,7 @@ async fn the_old_go_and_the_oldest_of_too_many() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_services_with_the_most_bytes_lose_their_oldest() {
     let letter = |target: &str, bytes| DeadLetter { target: target.parse().unwrap(), age: HOUR, bytes };
     let sizes = [("tiny", 1); 4].into_iter().chain([("large", 20); 9]).chain([("medium", 10); 6]);
@@ -87,10 +87,10 @@ async fn the_services_with_the_most_bytes_lose_their_oldest() {
     assert_eq!(left, [0, 1, 2, 3, 11, 12, 15, 16, 17, 18]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upgraded_cluster_says_when_it_begins() {
     let (store, registry, ports) = ports(dead(5));
-    let now = HubClock::default().now();
+    let now = HubClock::paused().now();
     registry.send_replace(State { upgraded_at: Some(now), ..new_cluster() });
     let limits = DeadLetterLimits { age: Some(HOUR), bytes: None };
     let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
@@ -99,7 +99,7 @@ async fn an_upgraded_cluster_says_when_it_begins() {
     assert_eq!(store.dead.lock().len(), 5);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_rest_follows_a_drop() {
     let (store, registry, ports) = ports(dead(20));
     registry.send_replace(new_cluster());

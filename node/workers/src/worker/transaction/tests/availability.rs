@@ -6,6 +6,7 @@ use hub_core::registry::{CheckKind, Health};
 use hub_core::transaction::Vote;
 
 use super::*;
+use crate::worker::fake_network::Listener;
 use crate::worker::transaction::metrics::reason;
 
 /// Starts both participants, and a coordinator that already leads: it has carried out a transaction of `one`.
@@ -32,7 +33,7 @@ async fn refused(harness: &Harness, one: &FakeParticipant) -> String {
     reason.to_string()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_paused_service_is_refused_and_a_removed_one() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -53,7 +54,7 @@ async fn a_paused_service_is_refused_and_a_removed_one() {
     assert_eq!(one.calls(), FIRST);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_service_without_a_healthy_instance_is_refused() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -71,7 +72,7 @@ async fn a_service_without_a_healthy_instance_is_refused() {
     assert_eq!(refused(&harness, &one).await, "the service has no healthy instance");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_service_whose_breaker_is_open_is_refused_until_it_may_be_tried() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -97,7 +98,7 @@ async fn a_service_whose_breaker_is_open_is_refused_until_it_may_be_tried() {
     assert_eq!(ended.status(), Status::Committed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_participant_that_goes_away_while_it_is_asked_ends_the_transaction() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -111,15 +112,15 @@ async fn a_participant_that_goes_away_while_it_is_asked_ends_the_transaction() {
     assert_eq!((one.state(ended.id), two.state(ended.id)), (Some("aborted"), Some("aborted")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn participants_that_do_not_vote_in_time_are_named() {
     let one = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &one)]);
     let patient = Config { failure_threshold: 1_000, min_calls: 10_000, ..Config::default() };
     harness.control.apply(Command::Breaker(BreakerCommand::Defaults(patient)));
     // Connections are made, but nobody reads from them.
-    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", silent.local_addr().unwrap());
+    let silent = Listener::bind();
+    let url = silent.url();
     for name in ["two", "three"] {
         harness.control.register(name, &url, HealthCheck::default());
     }

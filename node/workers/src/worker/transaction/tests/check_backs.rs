@@ -3,11 +3,11 @@
 use axum::Router;
 use axum::http::Uri;
 use hub_core::port::HeldMessage;
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
 use super::senders::{COMMITTED, with_idle_coordinator};
 use super::*;
+use crate::worker::fake_network::Listener;
 
 /// The sender `slow`, which answers a question only when the test says so.
 struct SlowSender {
@@ -17,8 +17,8 @@ struct SlowSender {
 
 impl SlowSender {
     async fn start(harness: &Harness) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
+        let listener = Listener::bind();
+        let url = listener.url();
         harness.control.register("slow", &url, HealthCheck::default());
         let (asked, questions) = mpsc::unbounded_channel();
         let app = Router::new().fallback(async move |uri: Uri| {
@@ -64,7 +64,7 @@ async fn work_until<T>(resolver: &mut HeldMessageResolver<'_>, event: impl Futur
     output.unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_sender_with_thousands_of_messages_holds_up_no_other() {
     let fast = FakeParticipant::start().await;
     fast.respond_with("check", COMMITTED.to_owned());
@@ -88,7 +88,7 @@ async fn a_slow_sender_with_thousands_of_messages_holds_up_no_other() {
     work_until(&mut resolver, harness.store.wait_released(waiting[0])).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_is_written_before_the_next_one_arrives() {
     let harness = with_idle_coordinator(&[]);
     let mut slow = SlowSender::start(&harness).await;
@@ -104,7 +104,7 @@ async fn an_answer_is_written_before_the_next_one_arrives() {
     work_until(&mut resolver, answers).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sender_is_not_asked_about_a_queued_message_that_it_has_confirmed_itself() {
     let harness = with_idle_coordinator(&[]);
     let mut slow = SlowSender::start(&harness).await;
@@ -121,7 +121,7 @@ async fn a_sender_is_not_asked_about_a_queued_message_that_it_has_confirmed_itse
     work_until(&mut resolver, slow.question(waiting[2])).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_held_message_waits_for_the_decision_on_the_previous_one_of_its_key() {
     let harness = with_idle_coordinator(&[]);
     let mut slow = SlowSender::start(&harness).await;

@@ -22,7 +22,7 @@ fn resume(harness: &Harness) {
     harness.control.apply(Command::Transaction(TransactionCommand::Resume));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_is_made_again_wherever_the_cluster_had_lost_it() {
     for (asked, have_voted) in [
         (None, false),
@@ -50,7 +50,7 @@ async fn a_commit_is_made_again_wherever_the_cluster_had_lost_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_end_of_the_upgrade_starts_the_search_once_a_majority_confirms_the_leader() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -70,7 +70,7 @@ async fn the_end_of_the_upgrade_starts_the_search_once_a_majority_confirms_the_l
     assert_eq!((ended.status(), two.state(ended.id)), (Status::Committed, Some("committed")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_rollback_is_made_again() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -84,7 +84,7 @@ async fn a_lost_rollback_is_made_again() {
     assert_eq!((one.state(ended.id), two.state(ended.id)), (Some("aborted"), Some("aborted")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_waits_for_a_silent_participant_and_then_continues() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -115,7 +115,7 @@ async fn a_transaction_waits_for_a_silent_participant_and_then_continues() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operator_can_end_a_transaction_without_the_answer_of_a_silent_participant() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;

@@ -1,4 +1,4 @@
-//! The coordinator over the real state machine, with participants on loopback and a message store in memory.
+//! The coordinator over the real state machine, with participants and a message store in memory.
 
 mod availability;
 mod check_backs;
@@ -38,7 +38,8 @@ use crate::clock::HubClock;
 use crate::ids::Ids;
 use crate::lifecycle::{ShutdownTokens, Worker};
 use crate::worker::fake_control::FakeControl;
-use crate::worker::{breaker, loopback};
+use crate::worker::fake_network::Listener;
+use crate::worker::{breaker, fake_network};
 
 const ME: NodeId = NodeId(1);
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,7 +60,7 @@ struct Harness {
 impl Harness {
     /// Starts with these participants, each registered as a service under its name.
     fn start(banks: &[(&str, &FakeParticipant)]) -> Self {
-        let clock = Arc::new(HubClock::default());
+        let clock = Arc::new(HubClock::paused());
         let control = FakeControl::new(ME, &clock);
         for (name, bank) in banks {
             control.register(name, &bank.url, HealthCheck::default());
@@ -73,7 +74,7 @@ impl Harness {
             registry: registry.clone(),
             control: Arc::clone(&majority) as _,
             store: Arc::clone(&store) as _,
-            outbound: loopback::client(),
+            outbound: fake_network::client(),
             breakers: breakers.clone(),
             clock: Arc::clone(&clock) as _,
             ids: Arc::new(Ids::new()),
@@ -177,7 +178,7 @@ fn decision(transaction: &Transaction) -> (Outcome, &Reason) {
     (*outcome, reason)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_say_yes_and_all_commit() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -197,7 +198,7 @@ async fn all_say_yes_and_all_commit() {
     harness.store.wait_archived(ended.id).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_began_with_a_key_is_archived_under_it() {
     let harness = Harness::start(&[]);
     let ended = harness.apply(TransactionCommand::Begin(Box::new(Begin {
@@ -215,7 +216,7 @@ async fn what_began_with_a_key_is_archived_under_it() {
     assert_eq!(found.as_ref(), Some(&*ended));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_says_no_and_nothing_happens() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -230,7 +231,7 @@ async fn one_says_no_and_nothing_happens() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_no_at_the_end_of_a_long_answer_is_heard() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
@@ -243,7 +244,7 @@ async fn a_no_at_the_end_of_a_long_answer_is_heard() {
     assert_eq!(one.state(ended.id), Some("aborted"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_split_at_the_end_of_a_long_answer_is_heard() {
     let bank = FakeParticipant::start().await;
     bank.respond_with("commit", long_response("aborted"));
@@ -253,7 +254,7 @@ async fn a_split_at_the_end_of_a_long_answer_is_heard() {
     assert_eq!(ended.branches[0].end, BranchEnd::Heuristic { note: "it had rolled back".into() });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_status_settles_a_commit_that_was_answered_with_a_web_page() {
     let bank = FakeParticipant::start().await;
     bank.respond_with("commit", "<html>".to_owned());
@@ -264,7 +265,7 @@ async fn the_status_settles_a_commit_that_was_answered_with_a_web_page() {
     assert_eq!((&ended.branches[0].end, bank.calls().len()), (&BranchEnd::Done, 3));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_branch_that_answers_only_with_web_pages_is_asked_again_and_then_shows_why() {
     let bank = FakeParticipant::start().await;
     bank.respond_with("commit", "<html>".to_owned());
@@ -275,7 +276,7 @@ async fn a_branch_that_answers_only_with_web_pages_is_asked_again_and_then_shows
     assert_eq!(bank.calls(), ["prepare", "commit", "status", "commit", "status", "commit", "status"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_prepared_transaction_waits_for_the_commit_request() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -296,7 +297,7 @@ async fn a_prepared_transaction_waits_for_the_commit_request() {
     assert_eq!((ended.status(), bank.state(permit.id)), (Status::Committed, Some("committed")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_nobody_ends_is_rolled_back_in_time() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -305,7 +306,7 @@ async fn what_nobody_ends_is_rolled_back_in_time() {
     assert_eq!(bank.state(ended.id), Some("aborted"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_goes_on_and_aborts_nothing() {
     let bank = FakeParticipant::start().await;
     // The participant answers no call until there is another leader.
@@ -321,7 +322,7 @@ async fn a_new_leader_goes_on_and_aborts_nothing() {
     assert_eq!(bank.received().last().unwrap().headers["hub-tx-epoch"], "3");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn decisions_do_not_wait_until_a_breaker_closes() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -354,7 +355,7 @@ async fn decisions_do_not_wait_until_a_breaker_closes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn messages_travel_if_it_commits_and_only_then() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -381,7 +382,7 @@ async fn messages_travel_if_it_commits_and_only_then() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_branch_that_nobody_knows_is_stuck_until_an_operator_settles_it() {
     let bank = FakeParticipant::start().await;
     bank.fault(Fault::Forgets);
@@ -396,7 +397,7 @@ async fn a_branch_that_nobody_knows_is_stuck_until_an_operator_settles_it() {
     assert_eq!(resolved.status(), Status::Committed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_branch_whose_service_was_removed_is_called_as_soon_as_it_registers_again() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -419,7 +420,7 @@ async fn a_branch_whose_service_was_removed_is_called_as_soon_as_it_registers_ag
     assert_eq!((ended.status(), bank.state(id)), (Status::Committed, Some("committed")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn while_they_are_paused_nobody_is_called() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -432,7 +433,7 @@ async fn while_they_are_paused_nobody_is_called() {
     assert_eq!(harness.wait(permit, WaitUntil::Ended).await.status(), Status::Committed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_no_transaction_stands_for_is_dropped() {
     let harness = Harness::start(&[]);
     let over = harness.begin(&[], Some(RequestedPhase::Commit), 60);
@@ -451,7 +452,7 @@ async fn a_message_that_no_transaction_stands_for_is_dropped() {
     assert_eq!((harness.store.hold_end(early), harness.store.hold_end(young)), (None, None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_stays_held_if_its_transaction_is_known_nowhere() {
     let harness = Harness::start(&[]);
     harness.control.apply(Command::InitCluster { cluster: 7 });
@@ -466,7 +467,7 @@ async fn a_message_stays_held_if_its_transaction_is_known_nowhere() {
     assert_eq!(messages.map(|message| harness.store.status(message)), [MessageStatus::Held; 2]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sender_may_say_at_length_that_a_message_travels() {
     let sender = FakeParticipant::start().await;
     sender.respond_with("check", long_response("committed"));
@@ -476,11 +477,11 @@ async fn a_sender_may_say_at_length_that_a_message_travels() {
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sender_that_is_silent_is_asked_once_a_round() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut listener = Listener::bind();
     let harness = Harness::start(&[]);
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let url = listener.url();
     harness.control.register("story", &url, HealthCheck::default());
     let at = harness.clock.now().minus(Duration::from_secs(1));
     for _ in 0..3 {

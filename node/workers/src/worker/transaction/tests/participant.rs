@@ -1,7 +1,6 @@
-//! A participant on loopback that behaves correctly unless it is set to fail.
+//! A participant that behaves correctly unless it is set to fail.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,8 @@ use hub_core::transaction::TransactionId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+
+use crate::worker::fake_network::Listener;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -56,8 +57,8 @@ pub(super) struct FakeParticipant {
 
 impl FakeParticipant {
     pub(super) async fn start() -> Self {
-        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
+        let listener = Listener::bind();
+        let url = listener.url();
         let shared = Shared::default();
         let app = Router::new().fallback(respond).with_state(shared.clone());
         let mut server = JoinSet::new();

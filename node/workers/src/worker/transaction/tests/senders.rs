@@ -5,11 +5,11 @@ use hub_core::control::{Formats, Registration};
 use hub_core::registry::{DeliverySettings, KeyFormat};
 use hub_core::trace::TraceContext;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 
 use super::participant::ReceivedCall;
 use super::*;
 use crate::worker::fake_control::registration;
+use crate::worker::fake_network::Listener;
 
 pub(super) const COMMITTED: &str = r#"{"state":"committed"}"#;
 
@@ -22,12 +22,13 @@ pub(super) fn with_idle_coordinator(participants: &[(&str, &FakeParticipant)]) -
 
 /// A sender that hangs up on its first caller, and confirms its messages after that. Returns its URL.
 async fn restarting_sender() -> (String, JoinSet<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut listener = Listener::bind();
+    let url = listener.url();
     let mut server = JoinSet::new();
     server.spawn(async move {
         drop(listener.accept().await);
-        while let Ok((mut stream, _)) = listener.accept().await {
+        loop {
+            let mut stream = listener.accept().await;
             let _ = stream.read(&mut [0; 4096]).await;
             let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", COMMITTED.len());
             stream.write_all(format!("{head}{COMMITTED}").as_bytes()).await.unwrap();
@@ -36,7 +37,7 @@ async fn restarting_sender() -> (String, JoinSet<()>) {
     (url, server)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sender_that_was_away_is_asked_as_soon_as_it_registers_again() {
     let (url, _server) = restarting_sender().await;
     let harness = with_idle_coordinator(&[]);
@@ -52,7 +53,7 @@ async fn a_sender_that_was_away_is_asked_as_soon_as_it_registers_again() {
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_remembered_about_messages_that_are_no_longer_held() {
     let harness = with_idle_coordinator(&[]);
     let asked = harness.hold_for_sender();
@@ -68,7 +69,7 @@ async fn nothing_is_remembered_about_messages_that_are_no_longer_held() {
     assert_eq!(resolver.remembered(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_leader_shows_how_long_a_decision_has_been_overdue() {
     let harness = with_idle_coordinator(&[]);
     harness.hold_for_sender();
@@ -80,7 +81,7 @@ async fn the_leader_shows_how_long_a_decision_has_been_overdue() {
     assert!(shown() < 1.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sender_that_cannot_decide_is_asked_at_once_only_after_a_change() {
     let sender = FakeParticipant::start().await;
     sender.respond_with("check", r#"{"state":"working"}"#.to_owned());
@@ -101,7 +102,7 @@ async fn a_sender_that_cannot_decide_is_asked_at_once_only_after_a_change() {
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_question_to_a_sender_can_be_the_probe_of_its_breaker() {
     let sender = FakeParticipant::start().await;
     sender.respond_with("check", COMMITTED.to_owned());
@@ -128,7 +129,7 @@ async fn the_question_to_a_sender_can_be_the_probe_of_its_breaker() {
     assert_eq!(harness.store.hold_end(message), Some(HoldResolution::Release));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_call_has_the_headers_that_the_service_registered() {
     let participant = FakeParticipant::start().await;
     participant.respond_with("check", COMMITTED.to_owned());

@@ -14,7 +14,7 @@ fn shown(harness: &Harness) -> f64 {
     stuck.get_metric().iter().map(|metric| metric.get_gauge().get_value()).sum()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_split_stays_in_sight_until_it_is_settled() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;

@@ -10,6 +10,7 @@ use hub_core::control::BreakerChange;
 use hub_core::port::BreakerView;
 
 use super::*;
+use crate::worker::fake_network::Listener;
 
 /// Begins a transaction of `one`, which may take a minute for each response.
 fn begin(harness: &Harness, asked: RequestedPhase) -> Arc<Transaction> {
@@ -43,7 +44,7 @@ async fn commit(harness: &Harness, id: TransactionId) {
     assert_eq!(ended.expect("it ends soon").status(), Status::Committed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_participant_may_fail_again_and_again_before_it_votes() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -57,7 +58,7 @@ async fn a_participant_may_fail_again_and_again_before_it_votes() {
     assert_eq!(harness.wait(permit, WaitUntil::Ended).await.status(), Status::Committed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_asks_for_votes_even_past_an_open_breaker() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -78,7 +79,7 @@ async fn a_new_leader_asks_for_votes_even_past_an_open_breaker() {
     assert_eq!(bank.received().last().unwrap().headers["hub-tx-epoch"], "2");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_decision_does_not_wait_behind_votes() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -92,7 +93,7 @@ async fn a_decision_does_not_wait_behind_votes() {
     commit(&harness, prepared.id).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn once_a_breaker_has_closed_votes_begin_slowly_but_decisions_do_not_wait() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
@@ -113,7 +114,7 @@ async fn once_a_breaker_has_closed_votes_begin_slowly_but_decisions_do_not_wait(
     commit(&harness, prepared.id).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_participant_that_asks_for_time_gets_it_before_it_is_asked_again() {
     let was_asked = Arc::new(AtomicBool::new(false));
     let app = Router::new().fallback(move || async move {
@@ -123,8 +124,8 @@ async fn a_participant_that_asks_for_time_gets_it_before_it_is_asked_again() {
             (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "2")]).into_response()
         }
     });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let listener = Listener::bind();
+    let url = listener.url();
     let mut server = JoinSet::new();
     server.spawn(async move { axum::serve(listener, app).await.unwrap() });
     let harness = Harness::start(&[]);
