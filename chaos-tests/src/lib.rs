@@ -3,6 +3,7 @@
 //!
 //! The tests are in `tests/`; this crate contains their building blocks.
 
+pub mod absence;
 pub mod address;
 pub mod bank;
 pub mod checker;
@@ -22,6 +23,7 @@ pub mod scenario;
 pub mod servers;
 pub mod shim;
 pub mod sizes;
+pub mod support;
 pub mod test_dir;
 pub mod usage;
 pub mod volume;

@@ -14,7 +14,7 @@ pub fn message_hub() -> anyhow::Result<PathBuf> {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
     find(&FOUND, || match std::env::var_os("MESSAGE_HUB_BIN") {
         Some(given) => Ok(PathBuf::from(given)),
-        None => Ok(build(&["--workspace", "--bin", "message-hub"])?.join("message-hub")),
+        None => Ok(build()?.join("message-hub")),
     })
 }
 
@@ -51,15 +51,14 @@ pub fn exercise_disk() -> anyhow::Result<PathBuf> {
     find(&FOUND, || example("exercise-disk"))
 }
 
-/// An example that was built together with `MESSAGE_HUB_BIN`, or otherwise one that is built now: for the whole workspace, like
-/// the tests, since for one package alone its dependencies would be compiled again.
+/// An example that was built together with `MESSAGE_HUB_BIN`, or otherwise one that is built now.
 fn example(name: &str) -> anyhow::Result<PathBuf> {
     let given = std::env::var_os("MESSAGE_HUB_BIN").map(PathBuf::from);
     let built = given.map(|hub| hub.with_file_name("examples").join(name)).filter(|path| path.is_file());
     if let Some(built) = built {
         return Ok(built);
     }
-    Ok(build(&["--workspace", "--example", name])?.join("examples").join(name))
+    Ok(build()?.join("examples").join(name))
 }
 
 fn find(
@@ -74,17 +73,18 @@ fn find(
     Ok(found.get_or_init(|| path).clone())
 }
 
-/// Builds something into the folder of the test programs, and returns that folder.
-fn build(what: &[&str]) -> anyhow::Result<PathBuf> {
+/// Builds the programs into the folder of the test programs, and returns that folder. With the examples of the whole workspace,
+/// the dependencies have the same features as in the tests, so none is compiled again.
+fn build() -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe()?;
     let profile =
         test.parent().and_then(Path::parent).context("a test program lies in target/<profile>/deps")?;
     let target = profile.parent().context("a test program lies in target/<profile>/deps")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    command.arg("build").args(what).arg("--target-dir").arg(target);
-    if profile.ends_with("release") {
-        command.arg("--release");
+    command.args(["build", "--workspace", "--bins", "--examples", "--target-dir"]).arg(target);
+    if let Some(name) = profile.file_name().filter(|name| *name != "debug") {
+        command.arg("--profile").arg(name);
     }
     let output = command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).output()?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

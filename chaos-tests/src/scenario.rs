@@ -5,7 +5,7 @@ use anyhow::Context;
 use crate::sizes;
 use crate::test_dir::{LockMode, TestDir};
 
-/// Runs a test in its own folder, with the machine to itself.
+/// Runs a test in its own folder, with the machine to itself. It belongs in a module `exclusive`, which tells nextest the same.
 ///
 /// # Errors
 /// The test fails, or takes too long.
@@ -16,7 +16,7 @@ where
     run_in(TestDir::new(name, LockMode::All)?, name, test)
 }
 
-/// The same, but in a short run alongside other tests that mostly wait. `.ci/nextest.toml` lists them, too.
+/// The same, but in a short run alongside other tests that mostly wait.
 ///
 /// # Errors
 /// The test fails, or takes too long.

@@ -4,7 +4,7 @@
 //! participant; the accounts stand for your own work. `message-hub participant check URL` tests everything.
 //!
 //! ```text
-//! cargo run --release --example participant -- --listen 127.0.0.1:9001 --account alice=100 --account bob=0
+//! cargo run --example participant -- --listen 127.0.0.1:9001 --account alice=100 --account bob=0
 //! message-hub services register bank http://127.0.0.1:9001
 //! ```
 //!

@@ -111,7 +111,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if cfg!(debug_assertions) {
         output::note(
             "warning: this is a debug build, which is much slower than an optimised one: \
-             measure with `cargo run --release -- bench`",
+             build with `--release` to measure",
         );
     }
 

@@ -90,5 +90,5 @@ fn the_served_document_is_up_to_date() {
         fs::write(&kept, &fresh).unwrap();
     }
     let same = fs::read_to_string(&kept).unwrap() == fresh;
-    assert!(same, "the API has changed: run `{UPDATE}=1 bash .ci/test the_served_document`");
+    assert!(same, "the API has changed: run `{UPDATE}=1 cargo test --workspace the_served_document`");
 }

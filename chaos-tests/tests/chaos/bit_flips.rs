@@ -12,10 +12,9 @@ use anyhow::Context;
 use hub_chaos_tests::client::ApiResponse;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::{Expectation, Ledger};
+use hub_chaos_tests::support::{TARGETS, delivered, nothing_is_lost, receiver};
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::json;
-
-use crate::support::{TARGETS, delivered, nothing_is_lost, receiver};
 
 /// Messages of one round; most of them are open when the bit is flipped.
 const MESSAGES: usize = 40;

@@ -11,11 +11,10 @@ use hub_chaos_tests::ledger::{Expectation, Ledger};
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::power::{self, Unsynced};
 use hub_chaos_tests::receiver::Receiver;
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, accepted, finish_and_verify, receiver};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::json;
-
-use crate::support::{DELIVERY_TIMEOUT, TARGETS, accepted, finish_and_verify, receiver};
 
 /// After this many cuts, the ledger is checked and a new node takes over. Each cut copies all files, which keep growing.
 const CUTS_PER_NODE: usize = 20;

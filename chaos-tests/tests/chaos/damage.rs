@@ -9,9 +9,8 @@ use std::time::Duration;
 use anyhow::Context;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::Ledger;
+use hub_chaos_tests::support::{delivered, nothing_is_lost, receiver, send_some};
 use hub_chaos_tests::{scenario, wait};
-
-use crate::support::{delivered, nothing_is_lost, receiver, send_some};
 
 /// Damages the log of `messages` on a stopped node. The node must refuse to start, and work again once it has rejoined.
 fn assert_refuses_then_rejoins(name: &str, damage: fn(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {

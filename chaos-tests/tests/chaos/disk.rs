@@ -9,11 +9,10 @@ use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::node::MIN_FREE_PERCENT;
 use hub_chaos_tests::shim::Fault;
-use hub_chaos_tests::{scenario, sizes, wait};
-
-use crate::support::{
+use hub_chaos_tests::support::{
     TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver, send_some,
 };
+use hub_chaos_tests::{scenario, sizes, wait};
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -6,10 +6,9 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::receiver::Behavior;
+use hub_chaos_tests::support::{TARGETS, receiver};
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::{Value, json};
-
-use crate::support::{TARGETS, receiver};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 

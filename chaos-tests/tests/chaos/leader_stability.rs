@@ -14,21 +14,15 @@ use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::node::Node;
 use hub_chaos_tests::proxy::FaultProxy;
+use hub_chaos_tests::support::{TARGETS, accepted, delivered, receiver};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, shim, sizes};
-
-use crate::support::{TARGETS, accepted, delivered, receiver};
 
 const NODES: u8 = 3;
 /// How long a node is frozen.
 const FREEZE_DURATION: Duration = Duration::from_millis(150);
 /// The pause between two faults.
 const FAULT_INTERVAL: Duration = Duration::from_millis(350);
-
-#[test]
-fn a_healthy_leader_stays() -> anyhow::Result<()> {
-    scenario::run("steady", leader_stays)
-}
 
 async fn leader_stays(dir: &TestDir) -> anyhow::Result<()> {
     let proxies: Vec<FaultProxy> = (1..=NODES).map(FaultProxy::to).collect();
@@ -123,5 +117,14 @@ impl BusyDisk {
         self.stop.store(true, Ordering::SeqCst);
         let written = self.work.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?;
         Ok(written?)
+    }
+}
+
+mod exclusive {
+    use super::*;
+
+    #[test]
+    fn a_healthy_leader_stays() -> anyhow::Result<()> {
+        scenario::run("steady", leader_stays)
     }
 }

@@ -9,10 +9,11 @@ use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::node::Node;
 use hub_chaos_tests::receiver::{InFlightDelivery, Receiver};
+use hub_chaos_tests::support::{
+    TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver,
+};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
-
-use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, nothing_is_lost, receiver};
 
 /// The fewest requests without an answer at the moment of each fault.
 const MIN_PENDING_REQUESTS: usize = 100;
@@ -27,16 +28,6 @@ enum Fault {
     Killed,
     /// SIGSTOP, later SIGCONT: in turns, as soon as another node leads, or only after that node has repeated what was under way.
     Frozen,
-}
-
-#[test]
-fn every_promise_is_kept_while_leaders_are_killed() -> anyhow::Result<()> {
-    scenario::run_concurrently("ledger-killed", async |dir| promises_are_kept(dir, Fault::Killed).await)
-}
-
-#[test]
-fn every_promise_is_kept_while_leaders_are_frozen() -> anyhow::Result<()> {
-    scenario::run_concurrently("ledger-frozen", async |dir| promises_are_kept(dir, Fault::Frozen).await)
 }
 
 async fn promises_are_kept(dir: &TestDir, fault: Fault) -> anyhow::Result<()> {
@@ -133,4 +124,18 @@ async fn check(cluster: &Cluster, ledger: &Ledger, receiver: &Receiver) -> anyho
     let few = balance.violated.iter().take(5).collect::<Vec<_>>();
     anyhow::ensure!(broken == 0, "{broken} arrived although cancelled, for example {few:?}");
     nothing_is_lost(cluster, ledger).await
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn every_promise_is_kept_while_leaders_are_killed() -> anyhow::Result<()> {
+        scenario::run_concurrently("ledger-killed", async |dir| promises_are_kept(dir, Fault::Killed).await)
+    }
+
+    #[test]
+    fn every_promise_is_kept_while_leaders_are_frozen() -> anyhow::Result<()> {
+        scenario::run_concurrently("ledger-frozen", async |dir| promises_are_kept(dir, Fault::Frozen).await)
+    }
 }

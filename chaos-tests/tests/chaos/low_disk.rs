@@ -7,9 +7,8 @@ use anyhow::Context;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::shim::Fault;
+use hub_chaos_tests::support::{delivered, receiver, send_some};
 use hub_chaos_tests::{scenario, wait};
-
-use crate::support::{delivered, receiver, send_some};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -10,9 +10,8 @@ use anyhow::Context;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::Ledger;
 use hub_chaos_tests::load::Load;
+use hub_chaos_tests::support::{TARGETS, finish_and_verify, receiver};
 use hub_chaos_tests::{scenario, sizes, wait};
-
-use crate::support::{TARGETS, finish_and_verify, receiver};
 
 const SENDERS: usize = 15;
 /// Writes resume within this time, whatever happens to fewer than half of the nodes.

@@ -12,13 +12,12 @@ use hub_chaos_tests::load::Load;
 use hub_chaos_tests::power::{self, Loss, Unsynced};
 use hub_chaos_tests::receiver::Receiver;
 use hub_chaos_tests::shim::Fault;
-use hub_chaos_tests::test_dir::TestDir;
-use hub_chaos_tests::{scenario, sizes, wait};
-
-use crate::support::{
+use hub_chaos_tests::support::{
     TARGETS, accepted, arrived_or_cancelled, delivered, finish_and_verify, lost, nothing_is_lost, receiver,
     statuses,
 };
+use hub_chaos_tests::test_dir::TestDir;
+use hub_chaos_tests::{scenario, sizes, wait};
 
 /// Requests that wait for an answer when the power fails.
 const MIN_PENDING_REQUESTS: usize = 100;
@@ -82,13 +81,6 @@ fn every_accepted_message_survives() -> anyhow::Result<()> {
     scenario::run_concurrently("power-cut", async |dir| loses_nothing(dir, Unsynced::Lost).await)
 }
 
-#[test]
-fn every_accepted_message_survives_torn_writes() -> anyhow::Result<()> {
-    scenario::run_concurrently("power-cut-torn", async |dir| {
-        loses_nothing(dir, Unsynced::Torn { seed: 20_261_123 }).await
-    })
-}
-
 /// Cuts the power while messages are accepted one after another, and starts the cluster again. Returns how many nodes had their
 /// newest entries only in `recent`.
 async fn cut_at_low_load(
@@ -145,4 +137,15 @@ fn without_syncs_the_loss_is_found() -> anyhow::Result<()> {
         );
         Ok(())
     })
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn every_accepted_message_survives_torn_writes() -> anyhow::Result<()> {
+        scenario::run_concurrently("power-cut-torn", async |dir| {
+            loses_nothing(dir, Unsynced::Torn { seed: 20_261_123 }).await
+        })
+    }
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::{StreamExt, stream};
 use hub_chaos_tests::ledger::{Expectation, Ledger};
+use hub_chaos_tests::support::{TARGETS, delivered, receiver};
 use hub_chaos_tests::{scenario, sizes, volume};
-
-use crate::support::{TARGETS, delivered, receiver};
 
 /// Bytes of a message.
 const MESSAGE_SIZE: usize = 900_000;

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, ensure};
 use serde_json::json;
 
-use crate::commands::User;
+use crate::support::user::User;
 use crate::support::{Http, TestNode, until};
 
 const MANIFEST: &str = "\

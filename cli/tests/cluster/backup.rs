@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hub_core::error::code;
@@ -14,37 +12,16 @@ use hub_node::backup::{restore, verify};
 use hub_node::data_folder::DataFolder;
 use hub_node::identity::Identity;
 use hub_node::store_kind::StoreKind;
-use hub_test_servers::{Kind, Namespace, Server};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::process::Command;
 use tokio::task::JoinSet;
 
+use crate::support::backup::{QUIET_PERIOD, assert_restore_hold, output_text, path, pause, run_cli, run_ok};
 use crate::support::{
     Http, Receiver, TestNode, leader, single_node, start_expecting_error, stop_all, three_nodes, until,
     wait_for_voters,
 };
-
-/// How long to watch that nothing happens.
-const QUIET_PERIOD: Duration = Duration::from_secs(3);
-
-/// Runs the program as an operator does.
-async fn run_cli(arguments: &[&str], url: &str) -> anyhow::Result<Output> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
-    Ok(command.args(arguments).env("MESSAGE_HUB_URL", url).env_remove("MESSAGE_HUB_TOKEN").output().await?)
-}
-
-fn output_text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
-}
-
-/// The same, but it must succeed. Returns the output.
-async fn run_ok(arguments: &[&str], url: &str) -> anyhow::Result<String> {
-    let output = run_cli(arguments, url).await?;
-    ensure!(output.status.success(), "{arguments:?}: {}", output_text(&output));
-    Ok(String::from_utf8(output.stdout)?)
-}
 
 /// Sends to two services through all nodes until told to stop, and keeps what was accepted.
 struct Load {
@@ -137,23 +114,6 @@ async fn status_of(http: &Http, url: &str, id: &str) -> anyhow::Result<String> {
     Ok(message["status"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Checks that the node is ready, and reports the restore hold and how to resume it.
-async fn assert_restore_hold(http: &Http, node: &TestNode) -> anyhow::Result<()> {
-    node.ready(http).await?;
-    let (_, text) = http.get(&format!("{}/readyz?verbose", node.url)).await?;
-    let text = text.as_str().unwrap_or_default();
-    ensure!(text.starts_with("degraded") && text.contains("message-hub cluster resume"), "{text}");
-    let (_, cluster) = http.get(&format!("{}/api/v1/cluster", node.url)).await?;
-    ensure!(cluster["standstill"]["backup_at"].is_string(), "{cluster}");
-    Ok(())
-}
-
-fn path(folder: &Path, name: &str) -> (PathBuf, String) {
-    let path = folder.join(name);
-    let text = path.to_string_lossy().into_owned();
-    (path, text)
-}
-
 /// Saves a backup as `name` while messages come, and checks it. Returns the messages that were accepted before.
 async fn save_under_load(http: &Http, nodes: &[TestNode], name: &str) -> anyhow::Result<Vec<String>> {
     let load = Load::start(http, nodes);
@@ -216,13 +176,6 @@ async fn undelivered(http: &Http, url: &str, ledger: &[String]) -> anyhow::Resul
     }
     ensure!(!open.is_empty(), "the paused service has none");
     Ok(open)
-}
-
-async fn pause(http: &Http, node: &TestNode, word: &str) -> anyhow::Result<()> {
-    let path = format!("{}/api/v1/services/later/{word}", node.url);
-    let (status, answer) = http.call(Method::PUT, &path, None).await?;
-    ensure!(status.is_success(), "{status}: {answer}");
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -378,54 +331,5 @@ async fn a_folder_that_was_restored_in_part_does_not_start() -> anyhow::Result<(
     nearly.save(Identity::restoring(1, 2, 2, StoreKind::Embedded))?;
     drop(nearly);
     assert_eq!(start_expecting_error(&data, &[]).await?.code, code::DAMAGED);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn with_a_database_the_backup_names_its_state_and_the_node_goes_on_with_it() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let http = Http::new();
-    let receiver = Receiver::start().await?;
-    let server = Server::launch(Kind::Postgres).await?;
-    let url = server.url();
-    let settings = [("postgres.url", url.as_str())];
-    let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
-    node.ready(&http).await?;
-    for name in ["target", "later"] {
-        http.register(&node.url, name, &receiver).await?;
-    }
-    pause(&http, &node, "pause").await?;
-    let old = http.send(&node.url, "later", 1).await?;
-    let (file, name) = path(folder.path(), "hub.backup");
-    run_ok(&["backup", "save", &name], &node.url).await?;
-    node.stop().await;
-
-    let summary = verify(&File::open(&file)?, folder.path()).await?;
-    ensure!(summary.services == 2 && summary.messages.is_none(), "{summary:?}");
-    let position = summary.header.database.context("no database is named")?;
-    let id = server.sql("SELECT id FROM database_id").await?;
-    assert_eq!(id.trim(), position.id.to_string());
-    let passed = server.sql(&format!("SELECT pg_current_wal_lsn() >= '{}'", position.wal)).await?;
-    assert_eq!((passed.trim(), position.timeline), ("t", 1));
-
-    let data = folder.path().join("restored");
-    let restored = restore(&File::open(&file)?, &data).await?;
-    let other = start_expecting_error(&data, &[]).await?;
-    assert_eq!(other.code, code::OTHER_STORE, "without its database");
-    let empty = Namespace::on_shared(Kind::Postgres).await?;
-    let other = start_expecting_error(&data, &[("postgres.url", empty.url())]).await?;
-    assert_eq!(other.code, code::DATABASE_REPLACED, "with an empty one");
-    let mut node = TestNode::start(&data, &settings).await?;
-    assert_eq!(node.id(), restored.node.0);
-    assert_restore_hold(&http, &node).await?;
-    pause(&http, &node, "resume").await?;
-    let new = http.send(&node.url, "target", 2).await?;
-    tokio::time::sleep(QUIET_PERIOD).await;
-    assert_eq!(receiver.received().len(), 0, "a message was delivered before the resume");
-    run_ok(&["cluster", "resume"], &node.url).await?;
-    for id in [&old, &new] {
-        http.wait_delivered(&node.url, id).await?;
-    }
-    node.stop().await;
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use hub_node_workers::clock::SystemTimeSource;
 use serde_json::{Value, json};
 
-use crate::commands::User;
+use crate::support::user::User;
 use crate::support::{Http, Receiver, single_node};
 
 async fn create(http: &Http, url: &str, path: &str, body: Value) -> anyhow::Result<String> {

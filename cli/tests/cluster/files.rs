@@ -1,6 +1,5 @@
 //! `messages send --file` against a real node: a file is sent whole and once, or the command names the line.
 
-use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
@@ -12,9 +11,8 @@ use proptest::test_runner::TestRunner;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 
-use crate::commands::User;
+use crate::support::user::User;
 use crate::support::{Http, Receiver, single_node, until};
 
 const SEND: &str = "messages send --sender tester --target target";
@@ -120,42 +118,6 @@ async fn a_damaged_file_names_its_line_and_its_corrected_copy_sends_only_the_res
             Value::from_iter(notes.iter().map(|note| json!({"name": "Ada", "note": note}))),
             "{case:?}"
         );
-    }
-    node.stop().await;
-    Ok(())
-}
-
-/// The last released program: `MESSAGE_HUB_RELEASED`, or otherwise the one that `.ci/released` unpacks or builds.
-async fn released_program() -> anyhow::Result<PathBuf> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/released");
-    let output = Command::new("bash").arg(script).output().await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?.trim_end().into())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn lines_that_the_released_program_has_sent_are_not_sent_again() -> anyhow::Result<()> {
-    let released = released_program().await?;
-    let folder = tempfile::tempdir()?;
-    let receiver = Receiver::start().await?;
-    let mut node = single_node(SystemTimeSource, folder.path(), &Http::new(), &receiver).await?;
-    let user = User { home: folder.path(), url: &node.url };
-    let send = format!("{SEND} --type t --file rows");
-    for (old, new) in
-        [("{\"content\": 1}\n{\"content\": 1}\n", "{\"content\": 1}\n"), ("content.a\nx\ny\n", "z\n")]
-    {
-        std::fs::write(folder.path().join("rows"), old)?;
-        let output = Command::new(&released)
-            .args(send.split(' '))
-            .env_clear()
-            .env("MESSAGE_HUB_URL", &node.url)
-            .current_dir(folder.path())
-            .output()
-            .await?;
-        ensure!(output.status.success(), "{output:?}");
-        std::fs::write(folder.path().join("rows"), [old, new].concat())?;
-        let report = user.succeed(&send).await?;
-        assert_eq!((&report["sent_before"], &report["sent"]), (&json!(2), &json!(1)), "{old}");
     }
     node.stop().await;
     Ok(())

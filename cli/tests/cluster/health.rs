@@ -2,14 +2,14 @@
 //! deliveries.
 
 use anyhow::{Context, ensure};
+use hub_core::id::NodeId;
+use hub_core::registry::checker_of;
 use hub_test_servers::ClosedPort;
+use hyper::Method;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use hub_core::id::NodeId;
-use hub_core::registry::checker_of;
-use hyper::Method;
-
+use crate::support::tls::AUTHORITY;
 use crate::support::{
     DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, leader, stop_all, three_nodes, three_nodes_with, until,
     wait_for_voters,
@@ -173,7 +173,7 @@ fn checked_by(node: u64, live: &[u64]) -> anyhow::Result<String> {
 async fn a_node_that_alone_cannot_reach_an_instance_takes_it_not_out() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
-    let settings: &[(&str, &str)] = &[("delivery.ca_file", tls::AUTHORITY)];
+    let settings: &[(&str, &str)] = &[("delivery.ca_file", AUTHORITY)];
     let mut nodes = three_nodes_with(folder.path(), &http, settings).await?;
     // A fourth that does not trust the authority: for it alone the instance fails.
     let join = nodes[0].raft.clone();

@@ -1,33 +1,15 @@
 //! Tokens of an identity provider at a real node: its key set in a file or fetched, and the rotation of its keys.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::ensure;
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use aws_lc_rs::signature::Ed25519KeyPair;
 use hub_core::error::code;
-use hub_node_workers::clock::{SystemTimeSource, TimeSource};
 use hyper::StatusCode;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
-use crate::support::{Http, TestNode, serve_router, start_expecting_error, until};
-
-pub(crate) fn token(key: &Ed25519KeyPair, kid: &str) -> String {
-    let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
-    let expiry = SystemTimeSource.wall().plus(Duration::from_secs(600)).as_millis() / 1_000;
-    let claims = json!({"sub": "shop", "scope": "messages:read", "exp": expiry});
-    let text = format!("{}.{}", part(json!({"alg": "EdDSA", "kid": kid})), part(claims));
-    let signature = URL_SAFE_NO_PAD.encode(key.sign(text.as_bytes()).as_ref());
-    format!("{text}.{signature}")
-}
-
-pub(crate) fn key_set(key: &Ed25519KeyPair, kid: &str) -> String {
-    let public = URL_SAFE_NO_PAD.encode(key.public_key().as_ref());
-    json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": kid, "x": public}]}).to_string()
-}
+use crate::support::jwks::{key_set, provider, token};
+use crate::support::{Http, TestNode, start_expecting_error, until};
 
 /// Waits until the token is accepted.
 async fn wait_until_accepted(http: &Http, url: &str, token: &str) -> anyhow::Result<()> {
@@ -67,16 +49,6 @@ async fn a_key_set_in_a_file_is_read_again_when_it_changes() -> anyhow::Result<(
     assert_eq!(answer["code"], code::BAD_TOKEN.to_string(), "{answer}");
     node.stop().await;
     Ok(())
-}
-
-/// Starts an identity provider that serves the key set in `shown`.
-pub(crate) async fn provider(
-    shown: &Arc<Mutex<String>>,
-) -> anyhow::Result<(String, tokio::task::JoinSet<()>)> {
-    let shown = Arc::clone(shown);
-    let router = axum::Router::new().route("/keys", axum::routing::get(async move || shown.lock().clone()));
-    let (url, task) = serve_router(router).await?;
-    Ok((format!("{url}/keys"), task))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,7 @@
 //! A cluster of one.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hub_core::time::Timestamp;
@@ -10,6 +9,7 @@ use hub_node_workers::clock::{SystemTimeSource, TimeSource};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
+use crate::support::clock::SkewedClockMachine;
 use crate::support::{Http, Receiver, TestNode, single_node};
 
 /// An atomic batch may have 4 MiB, however many messages are in it, and not one byte more.
@@ -49,25 +49,6 @@ async fn takes_delivers_and_keeps_messages_over_a_restart() -> anyhow::Result<()
     takes_large_batches(&http, &node.url).await?;
     node.stop().await;
     Ok(())
-}
-
-/// This machine, with a wall clock that a test sets wrong.
-#[derive(Clone, Default)]
-pub(crate) struct SkewedClockMachine(pub(crate) Arc<AtomicI64>);
-
-impl TimeSource for SkewedClockMachine {
-    fn wall(&self) -> Timestamp {
-        let wall = SystemTimeSource.wall().as_millis();
-        Timestamp::from_millis(wall + self.0.load(Ordering::SeqCst))
-    }
-
-    fn since_boot(&self) -> Duration {
-        SystemTimeSource.since_boot()
-    }
-
-    fn instant(&self) -> Instant {
-        SystemTimeSource.instant()
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,13 @@
-//! Clusters of real nodes in one process, on loopback ports.
+//! Real nodes with the built-in store, on loopback ports: in this process, or as processes of their own.
+
+#![cfg(test)]
 
 mod access;
 mod backup;
-mod breaker_windows;
-mod breakers;
-mod cache;
+mod bench;
 mod commands;
 mod contract;
-mod database;
+mod dev;
 mod doctor;
 mod encryption;
 mod erasure;
@@ -19,7 +19,8 @@ mod lone;
 mod manifests;
 mod operator_tools;
 mod patterns;
-mod proxy;
+mod probes;
+mod process;
 mod quorum_loss;
 mod recovery;
 mod repairs;
@@ -30,8 +31,8 @@ mod schema;
 mod settings;
 mod sign_in;
 mod startup_errors;
-mod store_copy;
-mod store_import;
+mod store;
+#[path = "../support/mod.rs"]
 mod support;
 mod three_nodes;
 mod tls;

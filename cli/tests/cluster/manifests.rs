@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Context;
 use serde_json::json;
 
-use crate::commands::User;
+use crate::support::user::User;
 use crate::support::{Http, TestNode};
 
 const SECRET: &str = "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4";

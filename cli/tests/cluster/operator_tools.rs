@@ -5,7 +5,7 @@ use hub_node_workers::clock::SystemTimeSource;
 use hyper::Method;
 use serde_json::json;
 
-use crate::commands::User;
+use crate::support::user::User;
 use crate::support::{Http, Receiver, single_node};
 
 #[tokio::test(flavor = "multi_thread")]

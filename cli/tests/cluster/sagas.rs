@@ -7,7 +7,7 @@ use hub_node::recover::{Action, recover};
 use hub_node_workers::clock::{SystemTimeSource, TimeSource};
 use serde_json::{Value, json};
 
-use crate::commands::User;
+use crate::support::user::User;
 use crate::support::{Http, TestNode, until};
 
 /// A node with the pull service `stock`, and the file `saga.json` with the steps `a` and `b`.

@@ -21,13 +21,13 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
 use prost::Message;
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
+use super::support::tls::{AUTHORITY, https_proxy};
 use super::support::{Http, TestNode, stop_all, three_nodes_with, until};
-use super::tls::{AUTHORITY, acceptor};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const SENDER: &str = "00f067aa0ba902b7";
@@ -133,27 +133,6 @@ async fn serve(router: Router, tasks: &mut JoinSet<()>) -> anyhow::Result<String
     let url = format!("http://{}", listener.local_addr()?);
     tasks.spawn(async move {
         let _ended = axum::serve(listener, router).await;
-    });
-    Ok(url)
-}
-
-/// Puts TLS before a server: takes connections with a certificate of a private authority, and passes on what they say.
-pub(crate) async fn tls_proxy(url: &str, protocol: &str, tasks: &mut JoinSet<()>) -> anyhow::Result<String> {
-    let acceptor = acceptor(&[protocol])?;
-    let behind = url.trim_start_matches("http://").to_owned();
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let url = format!("https://localhost:{}", listener.local_addr()?.port());
-    tasks.spawn(async move {
-        let mut open = JoinSet::new();
-        while let Ok((stream, _)) = listener.accept().await {
-            let acceptor = acceptor.clone();
-            let behind = behind.clone();
-            open.spawn(async move {
-                let Ok(mut stream) = acceptor.accept(stream).await else { return };
-                let Ok(mut server) = TcpStream::connect(behind).await else { return };
-                let _ended = tokio::io::copy_bidirectional(&mut stream, &mut server).await;
-            });
-        }
     });
     Ok(url)
 }
@@ -296,7 +275,7 @@ async fn spans_reach_a_collector_with_a_certificate_of_a_private_authority() -> 
             "grpc" => collector.over_grpc(&mut tasks).await?,
             _ => collector.over_http(&mut tasks).await?,
         };
-        let endpoint = tls_proxy(&plain, alpn, &mut tasks).await?;
+        let (endpoint, _proxy) = https_proxy(&plain, alpn).await?;
         let settings = [
             ("tracing.endpoint", endpoint.as_str()),
             ("tracing.protocol", protocol),

@@ -7,7 +7,7 @@ use anyhow::Context;
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 /// The workspace's own crates.
-fn workspace() -> anyhow::Result<Metadata> {
+pub(crate) fn workspace() -> anyhow::Result<Metadata> {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml");
     Ok(MetadataCommand::new().manifest_path(manifest).no_deps().exec()?)
 }

@@ -41,7 +41,7 @@ fn rust_files() -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Runs `rule` over every file; it answers what is wrong with one.
-fn check(rule: impl Fn(&Path, &str) -> Option<String>) -> anyhow::Result<()> {
+pub(crate) fn check(rule: impl Fn(&Path, &str) -> Option<String>) -> anyhow::Result<()> {
     let mut wrong = Vec::new();
     for path in rust_files()? {
         let text = fs::read_to_string(&path)?;

@@ -71,7 +71,7 @@ const NOT_IN_CORE: &[&str] =
 
 fn metadata() -> anyhow::Result<Metadata> {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml");
-    let options = ["--filter-platform", "x86_64-unknown-linux-gnu", "--locked"].map(String::from);
+    let options = ["--filter-platform", "host-tuple", "--locked"].map(String::from);
     Ok(MetadataCommand::new().manifest_path(root).other_options(options).exec()?)
 }
 

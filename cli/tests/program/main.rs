@@ -1,18 +1,18 @@
-//! Tests of the command line, of the program as a process, and of rules for the whole project. They are one program because
-//! each of them would have to link the whole hub.
+//! Tests of the command line, of rules for the whole project, and a few of a real cluster. They are one program because each of
+//! them would have to link the whole hub.
 
 #![cfg(test)]
 
-mod bench;
 mod dependencies;
-mod dev;
 mod docs;
+mod failover;
 mod house;
 mod layering;
 mod participant;
-mod probes;
-mod process;
-mod queues;
 mod store;
+#[expect(dead_code, reason = "only the tier `cluster` uses all of it")]
+#[path = "../support/mod.rs"]
+mod support;
 mod surfaces;
+mod tiers;
 mod transactions;

@@ -19,6 +19,7 @@ use hyper::{Method, Request};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 
@@ -28,10 +29,10 @@ fn example() -> anyhow::Result<PathBuf> {
     if !program.is_file() {
         let profile = program.parent().and_then(Path::parent).context("no folder of programs")?;
         let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--package", "message-hub", "--example", "participant", "--target-dir"]);
+        build.args(["build", "--workspace", "--example", "participant", "--target-dir"]);
         build.arg(profile.parent().context("no target folder")?).current_dir(env!("CARGO_MANIFEST_DIR"));
-        if profile.ends_with("release") {
-            build.arg("--release");
+        if let Some(name) = profile.file_name().filter(|name| *name != "debug") {
+            build.arg("--profile").arg(name);
         }
         let output = build.output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -96,7 +97,8 @@ fn a_vote_of_the_example_outlasts_its_process() -> anyhow::Result<()> {
     );
     let checked = check(&[&url, "--metadata", WORK, "--restart-command", &line]);
     if let Ok(pid) = std::fs::read_to_string(&pids) {
-        ensure!(Command::new("kill").arg(pid.trim()).status()?.success(), "the second process was gone");
+        let pid = Pid::from_raw(pid.trim().parse()?).context("no process id")?;
+        kill_process(pid, Signal::TERM).context("the second process was gone")?;
     }
     let (exit, found) = checked?;
     assert_eq!(exit, Some(0), "{found:#}");

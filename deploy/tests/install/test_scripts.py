@@ -17,7 +17,9 @@ from support import ROOT
 @pytest.fixture
 def checkout(tmp_path: Path) -> Checkout:
     """Without history, as from a ZIP file."""
-    checkout = Checkout(tmp_path, "Cargo.toml", ".ci/kind", ".ci/parts", ".ci/released", ".ci/test")
+    scripts = [f".ci/{name}" for name in ("kind", "parts", "program", "released", "run", "setup", "test")]
+    checkout = Checkout(tmp_path, "Cargo.toml", *scripts)
+    checkout.env["HUB_LONG"] = ""
     checkout.stand_in(
         "cargo", """if [ "$1" = metadata ]; then echo '{"target_directory":"'$PWD'/target"}'; fi"""
     )
@@ -26,18 +28,35 @@ def checkout(tmp_path: Path) -> Checkout:
     return checkout
 
 
-def has_run_the_tests(checkout: Checkout) -> bool:
-    return any(call.startswith("nextest run") for call in checkout.calls("cargo"))
+def test_without_history_the_setup_lets_the_other_tests_run(checkout: Checkout) -> None:
+    assert "work in a full 'git clone'" in checkout.sh("bash .ci/setup released 2>&1")
 
 
-def test_without_history_the_other_tests_run(checkout: Checkout) -> None:
-    assert "work in a full 'git clone'" in checkout.sh("bash .ci/test 2>&1")
-    assert has_run_the_tests(checkout)
+def test_a_release_that_fails_otherwise_fails_the_setup(checkout: Checkout) -> None:
+    checkout.sh("MESSAGE_HUB_RELEASED=missing bash .ci/setup released", expect=1)
 
 
-def test_a_release_that_fails_otherwise_ends_the_run(checkout: Checkout) -> None:
-    checkout.sh("MESSAGE_HUB_RELEASED=missing bash .ci/test", expect=1)
-    assert not has_run_the_tests(checkout)
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("bash .ci/test power_cut", "dev --lib --bins --test * power_cut"),
+        ("bash .ci/test --test cluster", "dev --test cluster"),
+        ("HUB_LONG=1 bash .ci/test", "long --lib --bins --test *"),
+    ],
+)
+def test_all_tiers_run_unless_one_is_named(checkout: Checkout, command: str, expected: str) -> None:
+    checkout.sh(command)
+    assert checkout.calls("cargo-nextest") == [f"nextest run --workspace --locked --cargo-profile {expected}"]
+
+
+def test_a_lint_error_ends_the_run_before_anything_is_built(checkout: Checkout) -> None:
+    for script in (".ci/monitoring", ".ci/deploy", ".ci/clients"):
+        checkout.stand_in(script)
+    checkout.stand_in(".ci/lint", "exit 7")
+
+    checkout.sh("bash .ci/run", expect=7)
+
+    assert checkout.calls("cargo") == []
 
 
 @pytest.mark.parametrize("arguments", ["", "source deploy"])

@@ -24,14 +24,14 @@ mod database_url;
 mod dead_letter_groups;
 mod dead_letter_retention;
 mod dispatch;
-#[cfg(test)]
-mod encoding_tests;
 mod erasure;
 mod error;
 mod expedite;
 mod held;
 mod import;
 mod inner;
+#[cfg(feature = "suite")]
+pub mod internals;
 mod key_locks;
 mod legacy;
 mod list;
@@ -43,8 +43,6 @@ mod options;
 mod outbox;
 mod outbox_port;
 mod partition_functions;
-#[cfg(test)]
-mod plan_tests;
 mod pool;
 mod pool_handle;
 mod position;

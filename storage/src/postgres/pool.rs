@@ -437,7 +437,6 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use hub_test_servers::{Kind, Namespace, Server};
     use secrecy::SecretString;
     use tokio::net::TcpListener;
 
@@ -475,53 +474,5 @@ mod tests {
             logins += 1;
         }
         assert_eq!(logins, MAX_CONCURRENT_LOGINS);
-    }
-
-    #[tokio::test]
-    async fn reads_leave_the_connection_for_new_messages_alone() {
-        let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
-        let url = SecretString::from(namespace.url().to_owned());
-        let pool = Pool::new(Connector::new(&url).unwrap(), 3, Arc::new(RealClock));
-        let deadline = pool.now() + Duration::from_secs(60);
-        setup::prepare(&url, deadline).await.unwrap();
-        let used_for = async |purpose| {
-            let pooled = pool.get(purpose, None, deadline, None).await.unwrap();
-            let made = pooled.created_at;
-            pool.release(pooled);
-            made
-        };
-        let first = used_for(Purpose::Accept).await;
-        assert_ne!(used_for(Purpose::Read).await, first);
-        assert_eq!(used_for(Purpose::Accept).await, first);
-    }
-
-    async fn echo(pool: &Pool, statement: &'static str) -> Result<String, PgError> {
-        let deadline = pool.now() + Duration::from_secs(60);
-        let mut pooled = pool.get(Purpose::Work, None, deadline, None).await?;
-        let query = sqlx::query_scalar(statement).fetch_one(&mut pooled.connection);
-        let text = with_deadline("a test", deadline, query).await?;
-
-        execute_command(&mut pooled.connection, "a test", deadline, "COMMIT").await?;
-        pool.release(pooled);
-        Ok(text)
-    }
-
-    #[tokio::test]
-    async fn no_statement_of_another_connection_runs_when_a_pooler_stops_renaming_them() {
-        let server = Server::launch(Kind::PostgresHa).await.unwrap();
-        server.exec(&["ha", "pooler", "default_pool_size=1"]).await.unwrap();
-        let url = SecretString::from(server.url());
-        let [one, other] = [(); 2].map(|()| Pool::new(Connector::new(&url).unwrap(), 1, Arc::new(RealClock)));
-        setup::prepare(&url, one.now() + Duration::from_secs(60)).await.unwrap();
-        assert_eq!(echo(&one, "SELECT 'one'").await.unwrap(), "one");
-
-        server.exec(&["ha", "pooler", "max_prepared_statements=0"]).await.unwrap();
-        assert_eq!(echo(&other, "SELECT 'other'").await.unwrap(), "other");
-        let third = "SELECT statement FROM pg_prepared_statements WHERE name = 'sqlx_s_3'";
-        assert_eq!(server.sql(third).await.unwrap(), "SELECT 'other'", "both connections use this name");
-        assert_eq!(echo(&one, "SELECT 'one'").await.unwrap(), "one", "on a new connection, in a new session");
-
-        server.exec(&["ha", "pooler", "max_prepared_statements=200"]).await.unwrap();
-        assert_eq!(echo(&other, "SELECT 'other'").await.unwrap(), "other");
     }
 }

@@ -40,7 +40,7 @@ const LARGE_PROBE_WRITE: &str = "DO $$ DECLARE one uuid := left(hub_id_at(hub_no
 
 /// How many transactions have begun since the oldest one whose view of the data the server has to preserve. It removes no row of
 /// this database that was deleted since then. Vacuums do not hold up each other. Every user may read these columns.
-const VACUUM_LAG: &str = "SELECT coalesce(greatest( \
+pub(super) const VACUUM_LAG: &str = "SELECT coalesce(greatest( \
       (SELECT max(greatest(age(a.backend_xid), age(a.backend_xmin))) FROM pg_stat_activity a \
        WHERE (a.datid IS NULL OR a.datname = current_database()) AND a.pid <> pg_backend_pid() \
        AND a.pid NOT IN (SELECT v.pid FROM pg_stat_progress_vacuum v)), \
@@ -105,32 +105,4 @@ fn describe_blocker(row: &PgRow) -> sqlx::Result<String> {
         description.push_str(&format!(", {state}, whose transaction began {seconds} s ago"));
     }
     Ok(description)
-}
-
-#[cfg(test)]
-mod tests {
-    use hub_test_servers::{Kind, Namespace};
-    use sqlx::{Connection, Executor};
-
-    use super::*;
-
-    async fn lag(connection: &mut PgConnection) -> i64 {
-        sqlx::query_scalar(VACUUM_LAG).fetch_one(connection).await.unwrap()
-    }
-
-    #[tokio::test]
-    async fn an_open_transaction_holds_back_vacuum_until_it_ends() {
-        let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
-        let mut forgotten = PgConnection::connect(namespace.url()).await.unwrap();
-        let mut other = PgConnection::connect(namespace.url()).await.unwrap();
-        for begin in ["BEGIN; SELECT txid_current()", "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"] {
-            assert_eq!(lag(&mut other).await, 0);
-            forgotten.execute(begin).await.unwrap();
-            for _ in 0..10 {
-                other.execute("SELECT txid_current()").await.unwrap();
-            }
-            assert!(lag(&mut other).await >= 10, "{begin}");
-            forgotten.execute("ROLLBACK").await.unwrap();
-        }
-    }
 }

@@ -23,6 +23,8 @@ mod envelope;
 mod error;
 mod flow_control;
 mod health;
+#[cfg(feature = "suite")]
+pub mod internals;
 mod metrics;
 mod options;
 mod outbox_store;
@@ -37,8 +39,6 @@ mod server_version;
 mod service;
 mod signals;
 mod sweeper;
-#[cfg(test)]
-mod tests;
 mod topology;
 mod transport;
 

@@ -48,7 +48,7 @@ impl Queue {
     }
 
     /// The state shared with the other parts.
-    #[cfg(test)]
+    #[cfg(feature = "suite")]
     pub(super) fn shared(&self) -> Arc<Shared> {
         Arc::clone(&self.shared)
     }

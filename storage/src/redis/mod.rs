@@ -5,13 +5,13 @@ mod breaker_projection;
 mod client;
 mod endpoint;
 mod error;
+#[cfg(feature = "suite")]
+pub mod internals;
 mod options;
 mod probe;
 mod router;
 mod service;
 mod status;
-#[cfg(test)]
-mod tests;
 
 pub use breaker_projection::RedisBreakerProjection;
 pub use endpoint::{Endpoint, EndpointError};

@@ -1,5 +1,4 @@
-//! Tests of the stores: SQLite, PostgreSQL with RabbitMQ, and what nodes share through Redis. They are one program, because each
-//! would have to link all three clients.
+//! Tests of the built-in store and of a node's own cache. They need no server.
 
 #![cfg(test)]
 
@@ -7,7 +6,6 @@ mod conformance;
 mod faults;
 mod golden;
 mod lists;
+mod local_cache;
 mod model;
-mod postgres;
-mod shared_cache;
 mod stored;

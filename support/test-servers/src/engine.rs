@@ -6,6 +6,7 @@ use anyhow::Context;
 use futures::StreamExt;
 use testcontainers::bollard::Docker;
 use testcontainers::bollard::container::LogOutput;
+use testcontainers::bollard::errors::Error;
 use testcontainers::bollard::exec::{CreateExecOptions, StartExecResults};
 use testcontainers::bollard::query_parameters::{
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
@@ -97,9 +98,7 @@ impl Engine {
     ///
     /// # Errors
     /// The engine refused.
-    #[cfg(test)]
     pub(crate) async fn exists(&self, container: &str) -> anyhow::Result<bool> {
-        use testcontainers::bollard::errors::Error;
         match self.0.inspect_container(container, None).await {
             Ok(_) => Ok(true),
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => Ok(false),

@@ -84,34 +84,3 @@ fn script(arguments: &[&str]) -> Command {
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Kind;
-    use crate::engine::Engine;
-    use crate::launch::ContainerSpec;
-
-    #[tokio::test]
-    async fn a_container_goes_when_its_owner_is_killed() -> anyhow::Result<()> {
-        let mut process = Command::new("sleep").arg("600").spawn()?;
-        let owner = Owner::from_pid(process.id().context("it runs")?)?;
-        let started = ContainerSpec::new(Kind::Redis, &owner).start().await?;
-        // As after a kill of the process that holds the handle.
-        let id = started.container.id().to_owned();
-        std::mem::forget(started);
-
-        owner.spawn_reaper()?;
-        let engine = Engine::get().await?;
-        assert!(engine.exists(&id).await?, "while its owner lives it stays");
-        process.kill().await?;
-        tokio::time::timeout(std::time::Duration::from_secs(60), async {
-            while engine.exists(&id).await? {
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-            }
-            anyhow::Ok(())
-        })
-        .await??;
-        Ok(())
-    }
-}

@@ -45,6 +45,25 @@ impl Server {
         Ok(Self { kind, started })
     }
 
+    /// Like [`Server::launch`], but the container is also removed once the process `pid` has ended.
+    ///
+    /// # Errors
+    /// As [`Server::launch`], or there is no such process.
+    pub async fn launch_owned_by(kind: Kind, pid: u32) -> anyhow::Result<Self> {
+        let owner = Owner::from_pid(pid)?;
+        let started = ContainerSpec::new(kind, &owner).start().await?;
+        owner.spawn_reaper()?;
+        Ok(Self { kind, started })
+    }
+
+    /// Whether its container exists, running or not.
+    ///
+    /// # Errors
+    /// The engine refused.
+    pub async fn exists(&self) -> anyhow::Result<bool> {
+        Engine::get().await?.exists(self.started.container.id()).await
+    }
+
     /// The URL for clients: the database `message_hub`, the virtual host `/`, the database 0.
     pub fn url(&self) -> String {
         self.kind.url(self.started.port, self.kind.default_namespace())

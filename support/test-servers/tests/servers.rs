@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use hub_test_servers::{Kind, Namespace, Server};
 
 /// Stores something that the server must keep.
@@ -122,4 +123,20 @@ async fn rabbitmq_is_shared() -> anyhow::Result<()> {
 #[tokio::test]
 async fn redis_is_shared() -> anyhow::Result<()> {
     places_are_apart_on_one_server(Kind::Redis).await
+}
+
+#[tokio::test]
+async fn a_container_goes_when_its_owner_is_killed() -> anyhow::Result<()> {
+    let mut owner = tokio::process::Command::new("sleep").arg("600").kill_on_drop(true).spawn()?;
+    let server = Server::launch_owned_by(Kind::Redis, owner.id().context("it runs")?).await?;
+    assert!(server.exists().await?, "while its owner lives it stays");
+
+    owner.kill().await?;
+    tokio::time::timeout(Duration::from_secs(60), async {
+        while server.exists().await? {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    })
+    .await?
 }

@@ -6,11 +6,11 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hub_chaos_tests::ledger::Expectation;
 use hub_chaos_tests::servers::ServerSet;
+use hub_chaos_tests::support::delivered;
 use hub_chaos_tests::{scenario, sizes};
 use serde_json::Value;
 
 use super::harness::{DRAIN_TIMEOUT, Harness};
-use crate::support::delivered;
 
 /// This service registers only after its messages have piled up.
 const ABSENT: &str = "absent";

@@ -1,10 +1,10 @@
 //! Brokers that a hub cannot work with: it refuses to start, and logs the code once.
 
+use hub_chaos_tests::support::TARGETS;
 use hub_chaos_tests::{doctor, scenario};
 use hub_test_servers::{Kind, Namespace};
 
 use super::startup_errors::{Hubs, is_ready, refuses};
-use crate::support::TARGETS;
 
 const LOGIN: &str = "message_hub";
 

@@ -6,12 +6,12 @@ use anyhow::Context;
 use hub_chaos_tests::client::ApiResponse;
 use hub_chaos_tests::servers::ServerSet;
 use hub_chaos_tests::shim::CLOCK_AHEAD;
+use hub_chaos_tests::support::{TARGETS, delivered};
 use hub_chaos_tests::{scenario, wait};
 use hyper::Method;
 use serde_json::json;
 
 use super::harness::{Harness, RECOVERY_TIMEOUT};
-use crate::support::{TARGETS, delivered};
 
 const SECOND: i64 = 1_000;
 const HOUR: i64 = 3_600 * SECOND;

@@ -12,12 +12,11 @@ use hub_chaos_tests::ledger::{Expectation, Ledger};
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::receiver::Receiver;
 use hub_chaos_tests::servers::{ServerSet, Servers};
+use hub_chaos_tests::support::{TARGETS, accepted, arrived_or_cancelled, delivered, receiver};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{sizes, wait};
 use hyper::Method;
 use serde_json::{Value, json};
-
-use crate::support::{TARGETS, accepted, arrived_or_cancelled, delivered, receiver};
 
 /// How long the receiver takes to answer, so that deliveries are under way at any moment.
 pub(crate) const FAST_RESPONSE: Duration = Duration::from_millis(50);

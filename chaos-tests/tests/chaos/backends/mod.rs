@@ -21,22 +21,6 @@ use hub_chaos_tests::{scenario, sizes};
 use self::harness::Harness;
 
 #[test]
-fn every_promise_is_kept_on_postgres() -> anyhow::Result<()> {
-    scenario::run_concurrently("postgres-faults", async |folder| {
-        let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
-        harness.start_load()?;
-        for round in 0..sizes::current().rounds {
-            hubs::killed(&mut harness, round).await?;
-            postgres::restarted(&mut harness).await?;
-            postgres::paused(&mut harness).await?;
-            postgres::killed(&mut harness).await?;
-            postgres::read_only(&mut harness).await?;
-        }
-        harness.finish().await
-    })
-}
-
-#[test]
 fn every_promise_is_kept_on_a_full_disk() -> anyhow::Result<()> {
     scenario::run_concurrently("postgres-full", async |folder| {
         let servers = Servers::launch(ServerSet::Postgres).await?;
@@ -86,4 +70,24 @@ fn one_hub_of_three_goes_on_alone() -> anyhow::Result<()> {
         }
         harness.finish().await
     })
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn every_promise_is_kept_on_postgres() -> anyhow::Result<()> {
+        scenario::run_concurrently("postgres-faults", async |folder| {
+            let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
+            harness.start_load()?;
+            for round in 0..sizes::current().rounds {
+                hubs::killed(&mut harness, round).await?;
+                postgres::restarted(&mut harness).await?;
+                postgres::paused(&mut harness).await?;
+                postgres::killed(&mut harness).await?;
+                postgres::read_only(&mut harness).await?;
+            }
+            harness.finish().await
+        })
+    }
 }

@@ -5,10 +5,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Context;
+use hub_chaos_tests::support::TARGETS;
 use hub_chaos_tests::{sizes, wait};
 
 use super::harness::{FAST_RESPONSE, Harness, RECOVERY_TIMEOUT, SLOW_RESPONSE};
-use crate::support::TARGETS;
 
 /// Messages that are accepted while it is down.
 const MESSAGES_DURING_FAULT: usize = 100;

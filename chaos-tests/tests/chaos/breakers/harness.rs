@@ -13,6 +13,7 @@ use hub_chaos_tests::ledger::{Expectation, Ledger, LedgerReport};
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::receiver::Receiver;
 use hub_chaos_tests::servers::{Backends, ServerSet};
+use hub_chaos_tests::support::DELIVERY_TIMEOUT;
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{sizes, wait};
 use hyper::Method;
@@ -20,7 +21,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::view::{Breaker, Events, Message};
-use crate::support::DELIVERY_TIMEOUT;
 
 /// The target that fails.
 pub(super) const FAILING: &str = "sick";

@@ -15,19 +15,6 @@ use super::view::Breaker;
 /// The node that is cut off.
 const PARTITIONED: usize = 1;
 
-#[test]
-fn a_node_whose_way_is_cut_opens_no_breaker_for_the_others() -> anyhow::Result<()> {
-    scenario::run("breakers-cut-way", async |dir| Box::pin(partitioned(dir, Store::Postgres)).await)
-}
-
-/// The other nodes also get the messages that the node has fetched in advance.
-#[test]
-fn a_node_whose_way_is_cut_holds_no_messages_back() -> anyhow::Result<()> {
-    scenario::run("breakers-cut-way-rabbitmq", async |dir| {
-        Box::pin(partitioned(dir, Store::PostgresAndRabbitMq)).await
-    })
-}
-
 async fn partitioned(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     // This receiver closes the connection after each call, so that none outlives the cut.
     let receiver = Receiver::without_keep_alive(Duration::ZERO).await?;
@@ -126,4 +113,21 @@ fn assert_backs_off(tries: &[i64], verdict: i64) -> anyhow::Result<()> {
         "after its verdict at {verdict}, {early} came too early: {tries:?}"
     );
     Ok(())
+}
+
+mod exclusive {
+    use super::*;
+
+    #[test]
+    fn a_node_whose_way_is_cut_opens_no_breaker_for_the_others() -> anyhow::Result<()> {
+        scenario::run("breakers-cut-way", async |dir| Box::pin(partitioned(dir, Store::Postgres)).await)
+    }
+
+    /// The other nodes also get the messages that the node has fetched in advance.
+    #[test]
+    fn a_node_whose_way_is_cut_holds_no_messages_back() -> anyhow::Result<()> {
+        scenario::run("breakers-cut-way-rabbitmq", async |dir| {
+            Box::pin(partitioned(dir, Store::PostgresAndRabbitMq)).await
+        })
+    }
 }

@@ -4,13 +4,13 @@ use anyhow::Context;
 use hub_chaos_tests::client::ApiResponse;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::node::Node;
+use hub_chaos_tests::support::DELIVERY_TIMEOUT;
 use hub_chaos_tests::{scenario, wait};
 use hub_test_servers::{Kind, Server};
 use hyper::Method;
 use serde_json::{Value, json};
 
 use super::api::{Api, message_path};
-use crate::support::DELIVERY_TIMEOUT;
 
 /// What happened after the standby had stopped.
 struct LostWork {

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::{Expectation, Ledger};
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, delivered, receiver, send_megabyte};
 use hub_chaos_tests::{scenario, sizes, volume, wait};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -13,7 +14,6 @@ use tokio::sync::Mutex;
 use tokio::time::MissedTickBehavior;
 
 use super::api::{Api, message_path};
-use crate::support::{DELIVERY_TIMEOUT, TARGETS, delivered, receiver, send_megabyte};
 
 const MESSAGE_BYTES: usize = 16 << 10;
 
@@ -42,66 +42,6 @@ async fn wait_until_sagas_end(api: &Api) -> anyhow::Result<()> {
         Ok((api.get("/sagas").await?["items"] == json!([])).then_some(()))
     })
     .await
-}
-
-#[test]
-fn default_volumes_refuse_nothing_while_history_passes_through_and_nodes_restart() -> anyhow::Result<()> {
-    scenario::run_concurrently("history-volumes", async |dir| {
-        let (megabytes, total, rate) = sizes::current().history;
-        let count = (total << 20) / MESSAGE_BYTES;
-        let (_volumes, mut cluster) = volume::start_cluster(dir, 3, megabytes, &[]).await?;
-        let receiver = receiver(&cluster, Duration::ZERO).await?;
-        let api = Api::new(&cluster)?;
-        api.put("/topics/events").await?;
-        api.put(&format!("/topics/events/subscriptions/{}", TARGETS[1])).await?;
-
-        let content = "x".repeat(MESSAGE_BYTES);
-        let [plain, saga] = [message, saga].map(|body| body(TARGETS[0], &content));
-        let publication = json!({ "topic": "events", "message_type": "chaos.history", "content": content });
-        let first = send(&api, "/messages", "0", &plain).await?;
-
-        let ledger = Ledger::default();
-        let mut pace = tokio::time::interval(Duration::from_secs(1) / u32::try_from(rate)?);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let pace = Mutex::new(pace);
-        let load = stream::iter(0..count).map(Ok).try_for_each_concurrent(32, async |number| {
-            pace.lock().await.tick().await;
-            let key = number.to_string();
-            match number % 50 {
-                1 => drop(send(&api, "/sagas", &key, &saga).await?),
-                2..5 => drop(send(&api, "/messages", &key, &publication).await?),
-                _ => ledger
-                    .set_expectation(&send(&api, "/messages", &key, &plain).await?, Expectation::Arrives),
-            }
-            anyhow::Ok(())
-        });
-        let restarts = async {
-            for turn in 1..=6 {
-                wait::until("the next restart is due", sizes::current().limit, async || {
-                    Ok((receiver.distinct() > count * turn / 7).then_some(()))
-                })
-                .await?;
-                cluster.kill(turn % 3).await?;
-                cluster.restart(turn % 3).await?;
-                cluster.ready().await?;
-            }
-            Ok(())
-        };
-        tokio::try_join!(load, restarts)?;
-
-        delivered(&ledger, &receiver).await?;
-        wait_until_sagas_end(&api).await?;
-        wait_until_deleted(&api, &first).await?;
-        wait::until("one message has arrived for each request", DELIVERY_TIMEOUT, async || {
-            ensure!(receiver.distinct() == count, "{} of {count}", receiver.distinct());
-            Ok(Some(()))
-        })
-        .await?;
-        for node in &cluster.nodes {
-            ensure!(!node.log()?.contains("free disk space is"), "node {} refused messages", node.number());
-        }
-        Ok(())
-    })
 }
 
 #[test]
@@ -155,4 +95,73 @@ fn a_pause_and_a_frozen_leader_that_outlast_the_history_repeat_no_step_of_a_saga
         ensure!(receiver.arrived(&step) == attempts.len(), "the step was sent again");
         Ok(())
     })
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn default_volumes_refuse_nothing_while_history_passes_through_and_nodes_restart() -> anyhow::Result<()> {
+        scenario::run_concurrently("history-volumes", async |dir| {
+            let (megabytes, total, rate) = sizes::current().history;
+            let count = (total << 20) / MESSAGE_BYTES;
+            let (_volumes, mut cluster) = volume::start_cluster(dir, 3, megabytes, &[]).await?;
+            let receiver = receiver(&cluster, Duration::ZERO).await?;
+            let api = Api::new(&cluster)?;
+            api.put("/topics/events").await?;
+            api.put(&format!("/topics/events/subscriptions/{}", TARGETS[1])).await?;
+
+            let content = "x".repeat(MESSAGE_BYTES);
+            let [plain, saga] = [message, saga].map(|body| body(TARGETS[0], &content));
+            let publication =
+                json!({ "topic": "events", "message_type": "chaos.history", "content": content });
+            let first = send(&api, "/messages", "0", &plain).await?;
+
+            let ledger = Ledger::default();
+            let mut pace = tokio::time::interval(Duration::from_secs(1) / u32::try_from(rate)?);
+            pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            let pace = Mutex::new(pace);
+            let load = stream::iter(0..count).map(Ok).try_for_each_concurrent(32, async |number| {
+                pace.lock().await.tick().await;
+                let key = number.to_string();
+                match number % 50 {
+                    1 => drop(send(&api, "/sagas", &key, &saga).await?),
+                    2..5 => drop(send(&api, "/messages", &key, &publication).await?),
+                    _ => ledger
+                        .set_expectation(&send(&api, "/messages", &key, &plain).await?, Expectation::Arrives),
+                }
+                anyhow::Ok(())
+            });
+            let restarts = async {
+                for turn in 1..=6 {
+                    wait::until("the next restart is due", sizes::current().limit, async || {
+                        Ok((receiver.distinct() > count * turn / 7).then_some(()))
+                    })
+                    .await?;
+                    cluster.kill(turn % 3).await?;
+                    cluster.restart(turn % 3).await?;
+                    cluster.ready().await?;
+                }
+                Ok(())
+            };
+            tokio::try_join!(load, restarts)?;
+
+            delivered(&ledger, &receiver).await?;
+            wait_until_sagas_end(&api).await?;
+            wait_until_deleted(&api, &first).await?;
+            wait::until("one message has arrived for each request", DELIVERY_TIMEOUT, async || {
+                ensure!(receiver.distinct() == count, "{} of {count}", receiver.distinct());
+                Ok(Some(()))
+            })
+            .await?;
+            for node in &cluster.nodes {
+                ensure!(
+                    !node.log()?.contains("free disk space is"),
+                    "node {} refused messages",
+                    node.number()
+                );
+            }
+            Ok(())
+        })
+    }
 }

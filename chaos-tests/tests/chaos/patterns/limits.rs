@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, receiver};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::{Value, json};
 
 use super::api::{Api, message_path};
-use crate::support::{DELIVERY_TIMEOUT, TARGETS, receiver};
 
 const SETTINGS: [&str; 2] = ["messages.backlog_limit=2000000", "messages.max_content_bytes=3MiB"];
 const MAX_MEMORY: u64 = 512 << 20;

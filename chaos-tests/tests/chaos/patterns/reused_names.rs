@@ -1,13 +1,13 @@
 //! A service and a topic swap their kinds while one node is away. Alone with PostgreSQL, that node still accepts messages for them.
 
 use hub_chaos_tests::cluster::Cluster;
+use hub_chaos_tests::support::DELIVERY_TIMEOUT;
 use hub_chaos_tests::{scenario, wait};
 use hub_test_servers::{Kind, Server};
 use hyper::Method;
 use serde_json::{Value, json};
 
 use super::api::{Api, message_path};
-use crate::support::DELIVERY_TIMEOUT;
 
 #[test]
 fn what_a_cut_off_node_accepts_does_not_reach_the_next_owner_of_the_name() -> anyhow::Result<()> {

@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use http_body_util::BodyExt;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, LOAD_TIMEOUT};
 use hub_chaos_tests::{scenario, sizes, wait};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
@@ -20,7 +21,6 @@ use tokio::net::TcpListener;
 use super::api::Api;
 use super::saga_banks::{BANKS, Banks, transfer};
 use super::server::serve;
-use crate::support::{DELIVERY_TIMEOUT, LOAD_TIMEOUT};
 
 #[derive(Default)]
 struct Records {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::try_join_all;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::servers::{Backends, ServerSet};
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, LOAD_TIMEOUT};
 use hub_chaos_tests::{scenario, sizes, wait};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -13,16 +14,10 @@ use serde_json::json;
 use super::api::Api;
 use super::ledger::{Ledger, SUBSCRIBERS};
 use super::subscribers::Subscribers;
-use crate::support::{DELIVERY_TIMEOUT, LOAD_TIMEOUT};
 
 const KEYS: usize = 50;
 /// How far a publisher runs ahead of its slowest subscriber.
 const MAX_LAG: usize = 3;
-
-#[test]
-fn subscribers_get_each_key_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
-    run("topic", None)
-}
 
 #[test]
 fn subscribers_get_each_key_in_order_on_postgres() -> anyhow::Result<()> {
@@ -118,4 +113,13 @@ async fn drained(api: &Api) -> anyhow::Result<()> {
         Ok(Some(()))
     })
     .await
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn subscribers_get_each_key_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
+        run("topic", None)
+    }
 }

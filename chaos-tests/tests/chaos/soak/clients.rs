@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use hub_chaos_tests::bank::ACCOUNT;
 use hub_chaos_tests::client::ApiResponse;
 use hub_chaos_tests::history::{Event, Message, Step, Withdrawal, Work};
+use hub_chaos_tests::support::DELIVERY_TIMEOUT;
 use hub_chaos_tests::{sizes, wait};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -17,7 +18,6 @@ use tokio::time::sleep;
 use super::content::{Content, Trouble};
 use super::services::{CHECK_BACK_PATH, decision};
 use super::world::{ARCHIVE, BALANCE, DEFERRING, PULLED, PUSHED, STRICT, SUBSCRIBERS, TOPIC, World, change};
-use crate::support::DELIVERY_TIMEOUT;
 
 /// How many jobs of each kind may be under way. Those that hang at a frozen node must not stop the load.
 const CONCURRENCY: usize = 16;

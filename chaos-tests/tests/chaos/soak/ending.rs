@@ -6,13 +6,13 @@ use anyhow::Context;
 use hub_chaos_tests::client::Client;
 use hub_chaos_tests::cluster::READY_TIMEOUT;
 use hub_chaos_tests::history::{Event, MaintenanceTask};
+use hub_chaos_tests::support::DELIVERY_TIMEOUT;
 use hub_chaos_tests::wait;
 use hyper::Method;
 use serde_json::{Value, json};
 
 use super::operators::{self, PAUSED};
 use super::world::{ARCHIVE, World};
-use crate::support::DELIVERY_TIMEOUT;
 
 /// Waits until no message, dead letter, saga or transaction is open.
 pub(super) async fn drain(world: &World) {

@@ -8,6 +8,7 @@ use hub_chaos_tests::history::Event;
 use hub_chaos_tests::history::FaultKind::{self, *};
 use hub_chaos_tests::power::{self, Unsynced};
 use hub_chaos_tests::proxy::FaultProxy;
+use hub_chaos_tests::support::metric;
 use hub_chaos_tests::{shim, wait};
 use hub_test_servers::Server;
 use tokio::time::sleep;
@@ -16,7 +17,6 @@ use super::plan::{Episode, Fault, Plan};
 use super::replicas;
 use super::stage::{NODES, Stage, others};
 use super::world::World;
-use crate::support::metric;
 
 /// The least time without a fault before each episode.
 const MIN_EPISODE_GAP: Duration = Duration::from_secs(2);

@@ -41,11 +41,6 @@ fn every_promise_holds_on_the_built_in_store() -> anyhow::Result<()> {
     soak_on(Store::BuiltIn)
 }
 
-#[test]
-fn every_promise_holds_on_all_three_servers() -> anyhow::Result<()> {
-    soak_on(Store::Servers)
-}
-
 fn soak_on(store: Store) -> anyhow::Result<()> {
     if let Some(path) = std::env::var_os("HUB_SOAK_HISTORY") {
         return judge(Path::new(&path));
@@ -139,4 +134,13 @@ fn judge(path: &Path) -> anyhow::Result<()> {
     let verdict = checker::check(&history);
     anyhow::ensure!(verdict.is_clean(), "{verdict}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn every_promise_holds_on_all_three_servers() -> anyhow::Result<()> {
+        soak_on(Store::Servers)
+    }
 }

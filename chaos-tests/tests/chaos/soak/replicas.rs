@@ -2,11 +2,11 @@
 
 use hub_chaos_tests::cluster::READY_TIMEOUT;
 use hub_chaos_tests::history::Event;
+use hub_chaos_tests::support::{metrics, value_of};
 use hub_chaos_tests::wait;
 
 use super::stage::{NODES, Stage};
 use super::world::World;
-use crate::support::{metrics, value_of};
 
 /// Returns the count of comparisons of each node and group.
 pub(super) async fn record(stage: &Stage, world: &World) -> anyhow::Result<Vec<u64>> {

@@ -11,13 +11,13 @@ use hub_chaos_tests::bank::Bank;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::{Expectation, Ledger};
 use hub_chaos_tests::receiver::Receiver;
+use hub_chaos_tests::support::{LOAD_TIMEOUT, delivered};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{sizes, wait};
 use hub_test_servers::{Kind, Namespace};
 use tokio::time::MissedTickBehavior;
 
 use super::transfers::{ObservedOutcomes, Transfers};
-use crate::support::{LOAD_TIMEOUT, delivered};
 
 const BANKS: usize = 10;
 const INITIAL_BALANCE: i64 = 1_000;

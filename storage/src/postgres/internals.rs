@@ -1,0 +1,171 @@
+//! What `tests/servers` needs of this module's private parts: the statements whose plans it checks, and the pool.
+
+use std::error::Error;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use hub_core::message::Filter;
+use secrecy::SecretString;
+
+use super::accept::dedup;
+use super::connector::Connector;
+use super::error::{execute_command, with_deadline};
+use super::pool::Pool;
+use super::session::{self, Purpose};
+use super::{
+    archive, backfills, backlog, blocked_keys, claim, commands, consumers, dead_letter_groups,
+    dead_letter_retention, erasure, expedite, held, key_locks, list, load, outbox, promoter, record,
+    retention, settle, sweep, unpublished, write_blockers,
+};
+use crate::listing::{ScanState, plan_scans};
+use crate::suite::RealClock;
+
+/// Sums the backlogs of all targets.
+pub const SUM_BACKLOGS: &str = backlog::SUM_ALL;
+/// By how many transactions vacuum is held back.
+pub const VACUUM_LAG: &str = write_blockers::VACUUM_LAG;
+
+/// The `SET` statements with which a session of the store begins.
+#[must_use]
+pub fn session_settings() -> String {
+    session::dedicated_settings()
+}
+
+/// The statements that read large tables, each with a name.
+#[must_use]
+pub fn statements() -> [(&'static str, &'static str); 58] {
+    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
+    [
+        ("promote", PROMOTE.as_str()),
+        ("extend all leases", claim::EXTEND_LEASES),
+        ("exhausted", consumers::EXHAUSTED),
+        ("unlock", key_locks::UNLOCK),
+        ("blocked keys", blocked_keys::LIST),
+        ("ack", consumers::ACK),
+        ("extend", settle::EXTEND),
+        ("list a key", list::SELECT_KEY),
+        ("claim", claim::CLAIM.as_str()),
+        ("untried", claim::UNTRIED),
+        ("expire leases", claim::EXPIRE_LEASES),
+        ("due", claim::DUE),
+        ("claim by id", claim::CLAIM_BY_ID.as_str()),
+        ("take parked", outbox::TAKE_PARKED),
+        ("take overdue", outbox::TAKE_OVERDUE),
+        ("pending publishes", outbox::PENDING_PUBLISHES),
+        ("parked", outbox::TARGETS_WITH_PARKED),
+        ("park", unpublished::PARK),
+        ("finish", settle::FINISH.as_str()),
+        ("requeue", settle::REQUEUE.as_str()),
+        ("expedite", expedite::EXPEDITE),
+        ("ended targets", sweep::TARGETS_WITH_EXPIRED),
+        ("expire waiting", sweep::EXPIRE_WAITING),
+        ("next end", sweep::NEXT_EXPIRY),
+        ("prune delivered", retention::PRUNE_DELIVERED),
+        ("prune undelivered", retention::PRUNE_UNDELIVERED),
+        ("old keys", sweep::PRUNE_KEYS),
+        ("already settled", settle::ALREADY_SETTLED),
+        ("one", record::SELECT_ONE.as_str()),
+        ("many", record::SELECT_MANY.as_str()),
+        ("find existing", dedup::FIND_EXISTING),
+        ("keys", dedup::FIND_KEYS),
+        ("open", commands::LOCK_DELIVERY),
+        ("message", commands::LOCK_MESSAGE),
+        ("expire one lease", commands::EXPIRE_LEASE),
+        ("cancel", commands::CANCEL),
+        ("replay", commands::REPLAY),
+        ("discard", commands::DISCARD),
+        ("ack a dead letter", commands::ACK_DEAD_LETTER),
+        ("dead groups", dead_letter_groups::GROUP_ALL),
+        ("dead groups of one", dead_letter_groups::GROUP_FOR_TARGET),
+        ("dead letter sizes", dead_letter_retention::SELECT_SIZES),
+        ("drop old dead letters", dead_letter_retention::DROP_OLDER),
+        ("drop dead letters of one", dead_letter_retention::DROP_UP_TO),
+        ("scheduled", backlog::SCHEDULED),
+        ("sizes", list::SELECT_SIZES),
+        ("loads", load::TARGET_LOADS),
+        ("end a hold", held::END_HOLD),
+        ("summaries", record::SELECT_SUMMARIES),
+        ("held", held::SELECT_HELD.as_str()),
+        ("expire held", sweep::EXPIRE_HELD),
+        ("archived", archive::SELECT),
+        ("prune archive", archive::PRUNE),
+        ("list archive", archive::LIST),
+        ("erase", erasure::ERASE),
+        ("last attempts", record::SELECT_LAST_ATTEMPTS.as_str()),
+        ("record a copy", backfills::RECORD_COPY),
+        ("held copies", backfills::SELECT_COPIES),
+    ]
+}
+
+/// The statements that must find messages by their primary key.
+#[must_use]
+pub fn primary_key_lookups() -> [&'static str; 4] {
+    [claim::CLAIM.as_str(), settle::FINISH.as_str(), consumers::ACK, record::SELECT_SUMMARIES]
+}
+
+/// Statements, each with the index that it has to use.
+#[must_use]
+pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
+    vec![
+        (backlog::SUM_ONE.to_owned(), "deliveries_waiting"),
+        (dead_letter_groups::GROUP_ALL.to_owned(), "endings_status"),
+        (dead_letter_groups::HAS_MORE.to_owned(), "endings_status"),
+        (dead_letter_groups::GROUP_FOR_TARGET.to_owned(), "endings_dead"),
+        (dead_letter_groups::HAS_MORE_FOR_TARGET.to_owned(), "endings_dead"),
+        (dead_letter_retention::SELECT_SIZES.to_owned(), "endings_dead"),
+        (dead_letter_retention::DROP_OLDER.to_owned(), "endings_status"),
+        (dead_letter_retention::DROP_UP_TO.to_owned(), "endings_dead"),
+        (key_locks::EXPIRE.to_owned(), "key_locks_end"),
+        (blocked_keys::COUNT.to_owned(), "deliveries_head"),
+        (backlog::SCHEDULED.to_owned(), "deliveries_due"),
+        (claim::UNTRIED.to_owned(), "deliveries_due"),
+        (promoter::statement(None, true), "deliveries_head"),
+        (promoter::statement(None, true), "deliveries_behind"),
+    ]
+}
+
+/// The statements that read the first page of a list.
+#[must_use]
+pub fn list_statements(filter: &Filter) -> Vec<String> {
+    let state = ScanState::new(filter, None, 50);
+    plan_scans(filter)
+        .iter()
+        .map(|scan| list::query(scan, filter, &state).sql().as_str().to_owned())
+        .collect()
+}
+
+/// The store's pool, for statements that return one text.
+pub struct TestPool(Pool);
+
+impl TestPool {
+    /// A pool that has no connection yet.
+    pub fn new(url: &SecretString, max_connections: u32) -> Result<Self, Box<dyn Error>> {
+        Ok(Self(Pool::new(Connector::new(url)?, max_connections, Arc::new(RealClock))))
+    }
+
+    /// Runs it on a connection for new messages.
+    pub async fn accept(&self, statement: &'static str) -> Result<String, Box<dyn Error>> {
+        self.query(Purpose::Accept, statement).await
+    }
+
+    /// Runs it on a connection for reads.
+    pub async fn read(&self, statement: &'static str) -> Result<String, Box<dyn Error>> {
+        self.query(Purpose::Read, statement).await
+    }
+
+    /// Runs it on a connection for other work.
+    pub async fn work(&self, statement: &'static str) -> Result<String, Box<dyn Error>> {
+        self.query(Purpose::Work, statement).await
+    }
+
+    async fn query(&self, purpose: Purpose, statement: &'static str) -> Result<String, Box<dyn Error>> {
+        let deadline = self.0.now() + Duration::from_secs(60);
+        let mut pooled = self.0.get(purpose, None, deadline, None).await?;
+        let query = sqlx::query_scalar(statement).fetch_one(&mut pooled.connection);
+        let text = with_deadline("a test", deadline, query).await?;
+
+        execute_command(&mut pooled.connection, "a test", deadline, "COMMIT").await?;
+        self.0.release(pooled);
+        Ok(text)
+    }
+}

@@ -1,0 +1,24 @@
+//! Tests of the message store on real PostgreSQL servers: the conformance suite, faults, several hubs, wrong clocks, and daily
+//! partitions.
+
+mod blocked_writes;
+mod breaker_projection;
+mod clock_skew;
+mod conformance;
+mod connections;
+mod encoding;
+mod faults;
+mod harness;
+mod markers;
+mod multi_node;
+mod ordering;
+mod partitions;
+mod plans;
+mod pool;
+mod proxy;
+mod resource_limits;
+mod sessions;
+mod setup;
+mod store_copy;
+mod transaction_projection;
+mod vacuum_lag;
