@@ -1,4 +1,4 @@
-"""The snippets of the README and of docs/start.md, in an empty project with only the built packages."""
+"""The snippets of the README and of docs/start.md, in a folder that has only what each page asks for."""
 
 import re
 
@@ -6,8 +6,6 @@ import pytest
 
 from support import PACKAGES, PROJECT, ROOT, USER_ENV, Process, run
 
-# They build the program and run the tests, as .ci/run does.
-BUILDS = ("cargo run", "bash .ci/test")
 PRELUDE = """
 trap 'kill -- -$$' ERR
 await() { until "$@"; do sleep 0.1; done; }
@@ -20,6 +18,9 @@ dev() {
 """
 # What a reader does by hand, and free ports for the nodes.
 FILLED_IN = [
+    # .ci/run has built the program, and runs the tests.
+    (r"^cargo run -- dev\b", "dev target/debug/message-hub dev"),
+    (r"^cargo test .*", ""),
     (r"^((npx )?message-hub\S* dev\b.*)", r"dev \1"),
     (r"^export MESSAGE_HUB_TOKEN=….*", ""),
     (r"^(.*)# keeps running.*", r"\1 &"),
@@ -40,7 +41,7 @@ def to_script(text, folder):
         elif language == "sh":
             for pattern, replacement in FILLED_IN:
                 block = re.sub(pattern, replacement, block, flags=re.M)
-            script += "".join(line for line in block.splitlines(keepends=True) if not line.startswith(BUILDS))
+            script += block
         else:
             assert language == "mermaid"
 
@@ -48,9 +49,19 @@ def to_script(text, folder):
     return f"exec > >(tee output)\n{script}\necho all done >&2"
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/start.md"])
+# What the reader of a page has: a built clone, or the packages.
+FILES = {
+    "README.md": {"clients": ROOT / "clients", "target/debug": PROJECT / "site/bin"},
+    "docs/start.md": {"packages": PACKAGES},
+}
+
+
+@pytest.mark.parametrize("page", FILES)
 def test_every_snippet_runs_and_prints_what_the_page_shows(page, tmp_path):
-    (tmp_path / "packages").symlink_to(PACKAGES)
+    for name, source in FILES[page].items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).symlink_to(source)
+
     script = to_script((ROOT / page).read_text(), tmp_path)
     assert "await grep -qP" in script
     with Process(["bash", "-ec", script], tmp_path, USER_ENV | {"PYTHONUNBUFFERED": "1"}) as reader:

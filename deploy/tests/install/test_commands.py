@@ -40,7 +40,7 @@ PAGES = sorted(
 # Other tests run these, or they are not the hub's.
 FOREIGN = re.compile(
     r"(\(umask 077; )?(sudo|docker|helm|(until )?kubectl|scp|ssh|systemctl|bash|cd|df|du|timedatectl|kill"
-    r"|openssl x509|cargo run --release -- dev|message-hub (cluster recover|transactions resolve))\b"
+    r"|openssl x509|cargo run -- dev|message-hub (cluster recover|transactions resolve))\b"
 )
 # What a reader fills in or does in another terminal, in turn.
 FILLED_IN = [
@@ -59,7 +59,7 @@ FILLED_IN = [
     (r"-CAfile authority\.pem", "-CAfile certs/authority.pem"),
     (r"^message-hub serve (.*)", r"message-hub config check --plain-peers \1"),
     (r"^SECRET_KEY=… (message-hub serve .*)", r"\1 & await message-hub health --url http://127.0.0.1:9200"),
-    (r"^cargo run --release --example participant -- (.*)", r"participant \1 &"),
+    (r"^cargo run --example participant -- (.*)", r"participant \1 &"),
     (r"^(message-hub \w+ watch( --.*)?)$", r"timeout 1 \1 || [ $? = 124 ]"),
 ]
 
