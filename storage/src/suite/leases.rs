@@ -9,7 +9,7 @@ use hub_core::delivery::{
 };
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Status, Summary};
-use hub_core::port::{AckOutcome, CancelOutcome, Claimed, Consistency, StoreListener, Take};
+use hub_core::port::{AckOutcome, CancelOutcome, Claimed, Clock, Consistency, StoreListener, Take};
 use parking_lot::Mutex;
 
 use super::fixtures::{LEASE, message_id, service};
@@ -25,7 +25,16 @@ impl Harness {
     }
 
     pub(super) async fn take_one(&self, target: &str) -> Result<Claimed, Failure> {
-        self.take(target, 1).await?.pop().ok_or_else(|| Failure::new(format!("nothing to take for {target}")))
+        let deadline = self.deadline();
+        loop {
+            if let Some(taken) = self.take(target, 1).await?.pop() {
+                return Ok(taken);
+            }
+
+            // With a broker, the store publishes due messages in the background, and `take` skips a row that is locked for that.
+            ensure!(self.has_broker && self.clock.instant() < deadline, "nothing to take for {target}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     async fn lease(&self, id: MessageId, attempt: u32) -> Result<ConsumerLease, Failure> {
