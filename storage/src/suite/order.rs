@@ -122,14 +122,14 @@ pub(super) async fn a_message_behind_has_no_due_time_anywhere(harness: &Harness)
 pub(super) async fn a_new_head_keeps_its_turn_before_later_messages(harness: &Harness) -> CaseResult {
     let head = harness.send_keyed(1, "a").await?;
     let behind = harness.send_keyed(2, "a").await?;
-    harness.take_one(TARGET).await?;
+    harness.take(TARGET, 1).await?;
     harness.advance(SECOND).await?;
     harness.send_one(TARGET).await?;
     harness.advance(SECOND).await?;
 
     harness.ack(head).await?;
 
-    ensure_eq!(harness.take_one(TARGET).await?.message.id, behind, "the next message");
+    ensure_eq!(sorted_ids(&harness.take(TARGET, 1).await?), [behind], "the next message");
     Ok(())
 }
 
