@@ -16,7 +16,7 @@ use hub_core::port::{
 };
 use hub_core::registry::Service;
 use hub_core::reloadable::Reloadable;
-use hub_core::stats::Recorder;
+use hub_core::stats::{Bottlenecks, Recorder};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -122,6 +122,8 @@ pub struct Hub {
     pub(crate) direct: Arc<dyn DirectDelivery>,
     pub(crate) stats: Recorder,
     pub(crate) node_stats: Arc<dyn NodeStats>,
+    /// What the nodes last said limits their services, and when.
+    pub(crate) bottlenecks: tokio::sync::Mutex<Option<(Instant, Arc<Bottlenecks>)>>,
     pub(crate) backups: Arc<dyn Backups>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ids: Arc<dyn IdSource>,
@@ -179,6 +181,7 @@ impl Hub {
             tracer: ports.tracer,
             registry: ports.registry,
             request_log: RequestLog::new(ports.options.clone()),
+            bottlenecks: tokio::sync::Mutex::default(),
             watches: WaitSlots::default(),
             long_polls: WaitSlots::default(),
             consumer_audit: AuditQuota::default(),
@@ -219,6 +222,11 @@ impl Hub {
         self.metrics.rejected("watches");
         let detail = "too many clients are waiting on this node";
         Err(Problem::new(code::OVERLOADED, detail).retry_after(Duration::from_secs(1)))
+    }
+
+    /// The `max_concurrency` of a registration that names none.
+    pub(crate) fn default_max_concurrency(&self) -> u16 {
+        self.view.current().default_max_concurrency(self.options.get().default_max_concurrency)
     }
 
     /// When a request that starts now must be answered.

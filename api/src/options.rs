@@ -17,6 +17,10 @@ pub struct Options {
     pub backlog: BacklogLimits,
     /// Age at which a message that is still open becomes a dead letter, unless its target says otherwise; default 7 days.
     pub max_age: Duration,
+    /// The `max_concurrency` of a registration that names none; by default, the cluster decides.
+    pub default_max_concurrency: Option<u16>,
+    /// The delivery slots of this node; default 1,024.
+    pub delivery_slots: u32,
     /// How long the store keeps messages in a final state; default 7 days.
     pub retention: Duration,
     /// Time for one request's work, once its body has arrived; default 10 s.
@@ -71,6 +75,8 @@ impl Default for Options {
             limits: Limits::default(),
             rates: Rates::default(),
             backlog: BacklogLimits::default(),
+            default_max_concurrency: None,
+            delivery_slots: 1_024,
             retention: Duration::from_secs(7 * 24 * 3600),
             max_age: Duration::from_secs(7 * 24 * 3600),
             deadline: Duration::from_secs(10),

@@ -108,6 +108,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let database = cluster.database_url.map(|url| database_url(url.expose_secret())).transpose()?;
     cluster.database_url = database.map(SecretString::from);
 
+    // The receiver needs a connection for each delivery in flight.
+    hub_node::open_files::raise_limit();
+
     if cfg!(debug_assertions) {
         output::note(
             "warning: this is a debug build, which is much slower than an optimised one: \
@@ -170,6 +173,7 @@ async fn run_one(
         settings: for_nodes(&cluster.set)?,
         servers,
         receiver: cluster.receiver,
+        handler: command.handler(),
         targets,
         deliver,
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use hub_devtools::bench::{
-    AgedOptions, BacklogOptions, FailoverOptions, IdempotencyKeys, IsolationOptions, Operation,
+    AgedOptions, BacklogOptions, FailoverOptions, Handler, IdempotencyKeys, IsolationOptions, Operation,
     SteadyOptions, TransactionsOptions,
 };
 
@@ -22,6 +22,13 @@ pub(super) enum Command {
         /// Reads each message once it is accepted.
         #[arg(long)]
         read_back: bool,
+        /// How long the receiver takes for each message [default: no time].
+        #[arg(long, value_parser = time_args::parse_duration, value_name = "DURATION")]
+        handler_time: Option<Duration>,
+        /// How many messages the receiver handles at a time, for all targets together. Without --rate, it gets a quarter more
+        /// messages than it can take [default: any number].
+        #[arg(long, requires = "handler_time", value_parser = clap::value_parser!(u16).range(1..), value_name = "N")]
+        workers: Option<u16>,
     },
     /// Messages in batches.
     Batch {
@@ -121,6 +128,18 @@ pub(super) enum Command {
         #[arg(long, default_value = "500ms", value_parser = time_args::parse_duration, value_name = "DURATION")]
         pause: Duration,
     },
+}
+
+impl Command {
+    /// What the receiver does for each delivery.
+    pub(super) fn handler(&self) -> Handler {
+        match self {
+            Self::Messages { handler_time: Some(time), workers, .. } => {
+                Handler { time: *time, workers: workers.map(usize::from) }
+            }
+            _ => Handler::default(),
+        }
+    }
 }
 
 /// How a delivery pattern is measured.
@@ -268,8 +287,11 @@ pub(super) enum Job {
 /// The job, the number of targets, and whether deliveries are on.
 pub(super) fn job(command: &Command, receiver: IpAddr) -> Result<(Job, usize, bool), Failure> {
     let (subject, load, content) = match command {
-        Command::Messages { load, content, read_back } => {
-            (if *read_back { Operation::ReadBack } else { Operation::Messages }, load, Some(content))
+        Command::Messages { load, content, read_back, .. } => {
+            let operation = if *read_back { Operation::ReadBack } else { Operation::Messages };
+            // At full speed, the backlog of a few workers would take hours to deliver.
+            let rate = load.rate.or_else(|| Some(1.25 * command.handler().capacity()?));
+            return steady_job(operation, &LoadArgs { rate, ..*load }, Some(content));
         }
         Command::Batch { args, size, pull: true } => return args.job(Operation::PulledBatch((*size).into())),
         Command::Batch { args, size, pull: false } => {
@@ -377,8 +399,9 @@ fn steady_job(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Parser)]
     struct Line {

@@ -18,7 +18,7 @@ pub mod error;
 mod groups;
 mod history;
 pub mod identity;
-mod open_files;
+pub mod open_files;
 mod outbound;
 mod port_owner;
 pub mod recover;

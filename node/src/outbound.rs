@@ -8,6 +8,7 @@ use hub_outbound::{Guard, Options, Outbound, SystemResolver};
 use crate::config::Config;
 use crate::context::NodeContext;
 use crate::error::CodedError;
+use crate::open_files::ConnectionLimits;
 
 pub(crate) fn options(config: &Config) -> Options {
     Options {
@@ -23,7 +24,9 @@ pub(crate) fn options(config: &Config) -> Options {
 /// # Errors
 /// The certificate authorities cannot be used.
 pub(crate) fn client(context: &NodeContext, guard: Arc<dyn Guard>) -> Result<Outbound, CodedError> {
-    let outbound = options(&context.config).build(guard, Arc::new(SystemResolver)).map_err(|error| {
+    let max_connections = context.settings.select(|config| ConnectionLimits::of(config).outgoing);
+    let options = Options { max_connections, ..options(&context.config) };
+    let outbound = options.build(guard, Arc::new(SystemResolver)).map_err(|error| {
         CodedError::new(code::CONFIG, "the outgoing client cannot be set up").with_source(error)
     })?;
     let subscriber = outbound.clone();

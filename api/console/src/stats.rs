@@ -38,6 +38,8 @@ struct Point {
     seconds: f64,
     traffic: Traffic,
     backlog: Option<f64>,
+    in_flight: Option<f64>,
+    concurrency_limit: Option<f64>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -116,7 +118,7 @@ impl Stats {
         let is_slow = self.series.iter().any(|point| point.traffic.p95_ms >= Some(MAX_CHART_MS));
         let (time_unit, unit_ms) = if is_slow { ("seconds", 1_000.0) } else { ("milliseconds", 1.0) };
 
-        let charts = [
+        let mut charts = vec![
             (
                 "Messages",
                 unit,
@@ -133,6 +135,15 @@ impl Stats {
             ),
             ("Backlog", "messages", vec![self.line("open", Tone::Main, |point| point.backlog)]),
         ];
+        if self.series.iter().any(|point| point.concurrency_limit.is_some()) {
+            let lines = vec![
+                self.line("limit", Tone::Good, |point| point.concurrency_limit),
+                self.line("in flight", Tone::Main, |point| point.in_flight),
+            ];
+            // Beside the latency, which the limit follows.
+            charts.insert(3, ("Concurrency", "deliveries at a time", lines));
+        }
+
         let legend = |line: &Line| {
             let last = line.points.iter().rev().find_map(|(_, value)| *value).map(figure);
             context! { label => line.label, tone => line.tone, last, peak => figure(line.peak()) }

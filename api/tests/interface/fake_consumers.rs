@@ -142,7 +142,7 @@ impl ConsumerQueue for FakeConsumers {
 #[async_trait]
 impl Consumers for FakeConsumers {
     async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError> {
-        let Receive { target, count, lease, timeout, wait } = receive;
+        let Receive { target, count, lease, timeout, wait, .. } = receive;
         #[expect(clippy::disallowed_methods, reason = "the fake waits in the time of the runtime")]
         let deadline = tokio::time::Instant::now().into_std() + timeout;
         let leased = self.take(Take { target, count, max_bytes: u64::MAX, lease }, deadline).await?;

@@ -510,3 +510,26 @@ async fn heartbeats() {
         assert_eq!(response.pointers(), [format!("/health_check/{field}")]);
     }
 }
+
+#[tokio::test]
+async fn a_setting_that_cannot_take_effect_gets_a_warning() {
+    let harness = Harness::new();
+    harness.call(Call::post("/api/v1/cluster/upgrade/finish").admin()).await.expect(200);
+
+    for (delivery, expected) in [
+        (json!({"mode": "pull", "timeout_ms": 10_000, "max_age_s": 60}), None),
+        (json!({"mode": "pull", "max_concurrency": 5}), Some("`delivery.max_concurrency` has no effect")),
+        (json!({"mode": "pull", "timeout_ms": 500}), Some("`delivery.timeout_ms` has no effect")),
+        (json!({"mode": "push", "max_concurrency": 768}), None),
+        (json!({"mode": "push", "max_concurrency": 769}), Some("at most 768 delivery slots")),
+    ] {
+        let body = json!({"name": "stock", "delivery": delivery});
+        let call = Call::post(&format!("{REGISTER}?dry_run=true")).admin().json(&body);
+        let registered = harness.call(call).await.expect(200).json();
+
+        match expected {
+            Some(words) => assert!(registered["warnings"].to_string().contains(words), "{registered}"),
+            None => assert_eq!(registered.get("warnings"), None),
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! A message says why it waits, until when, and which command helps.
 
+use hub_core::concurrency::Bottleneck;
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::NodeId;
 use hub_core::message::{Attempt, ClaimHolder, Record, Status};
@@ -253,4 +254,27 @@ async fn for_its_sender_to_confirm_it() {
     rig.call(Call::delete(&format!("/api/v1/services/shop/instances/{instance}")).admin()).await.expect(204);
     let nowhere = format!(", and the hub cannot ask, because shop has no instance: {helps}");
     assert_eq!(held().await, expected(&nowhere));
+}
+
+#[tokio::test]
+async fn for_the_limit_that_binds_with_the_command_that_raises_it() {
+    let harness = Harness::new();
+    let body = json!({"name": "stock", "url": "http://stock.test", "delivery": {"max_concurrency": 8, "rate_per_second": 5}});
+    harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
+
+    for (bottleneck, words, action) in [
+        (Bottleneck::Capacity, "is at its capacity", "services register stock URL"),
+        (Bottleneck::MaxConcurrency, "`max_concurrency` of 8", "services limit stock --max-concurrency 16"),
+        (Bottleneck::Rate, "`rate_per_second` of 5", "services limit stock --rate 10"),
+        (Bottleneck::Slots, "`delivery.slots`", "config show"),
+        (Bottleneck::Bytes, "`delivery.max_bytes`", "config show"),
+    ] {
+        harness.stats.sample_deliveries(&[], [("stock".parse().unwrap(), bottleneck)].into());
+
+        let found = waiting(&harness, "", &json!({})).await;
+
+        assert_eq!(found["reason"], "turn");
+        assert!(found["explanation"].as_str().unwrap().contains(words), "{found}");
+        assert_eq!(found["action"], format!("message-hub {action}"));
+    }
 }

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use crate::bench::{Receiver, SharedLedger, Totals};
+use crate::bench::{Handler, Receiver, SharedLedger, Totals};
 use crate::dev_cluster::{DevCluster, Error};
 use crate::{demo_topic, note};
 
@@ -83,7 +83,8 @@ impl Demo {
         let fail = |error: crate::bench::Error| Error::Demo(error.to_string());
         let ledger = Arc::new(SharedLedger::new().map_err(fail)?);
         let receiver =
-            Receiver::start(IpAddr::V4(Ipv4Addr::LOCALHOST), Arc::clone(&ledger)).await.map_err(fail)?;
+            Receiver::start(IpAddr::V4(Ipv4Addr::LOCALHOST), Arc::clone(&ledger), Handler::default())
+                .map_err(fail)?;
         let url = receiver.url().map_err(fail)?;
         let body = json!({
             "name": SERVICE,

@@ -106,6 +106,8 @@ async fn preview(
     #[derive(Deserialize)]
     struct RegistrationResult {
         service: RegisteredService,
+        #[serde(default)]
+        warnings: Vec<String>,
     }
     let mut fields = entry.settings.clone();
     fields.insert("name".to_owned(), json!(name));
@@ -123,7 +125,11 @@ async fn preview(
     let body = Value::from(fields).to_string();
 
     let response = client.send(Call::post(format!("{REGISTER}?dry_run=true")).json(body.clone())).await?;
-    let mut service = response.json::<RegistrationResult>()?.service;
+    let RegistrationResult { mut service, warnings } = response.json()?;
+    for warning in warnings {
+        output::note(&format!("warning: services.{name}: {warning}"));
+    }
+
     if let Some(ids) = entry.instance_ids() {
         service.instances.retain(|instance| ids.contains(&instance.id));
     } else if let Some(old) = registry.services.get(name).filter(|_| service.has("/delivery/mode", "push")) {

@@ -73,7 +73,7 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
     let mut manifest =
         Manifest { topics: topics.map(|(name, _)| name.clone()).collect(), ..Manifest::default() };
     for (name, service) in registry.services.iter().filter(|(_, service)| is_selected(&service.label)) {
-        let mut settings = service.settings();
+        let mut settings = service.settings(registry);
         secrets::hide(&mut settings);
         // Instances that send heartbeats register themselves.
         if !service.instances.is_empty() && !service.has("/health_check/kind", "ttl") {

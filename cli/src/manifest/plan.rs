@@ -323,11 +323,12 @@ fn upsert_service(desired: &DesiredService, registry: &Registry) -> Option<Plann
                 .map(|instance| Call::delete(format!("/api/v1/services/{name}/instances/{}", instance.id))),
         );
     }
-    upsert(ResourceKind::Service, name, old.map(comparable).as_ref(), &comparable(new), calls)
+    let old = old.map(|old| comparable(old, registry));
+    upsert(ResourceKind::Service, name, old.as_ref(), &comparable(new, registry), calls)
 }
 
-fn comparable(service: &RegisteredService) -> Value {
-    let mut fields = service.settings();
+fn comparable(service: &RegisteredService, registry: &Registry) -> Value {
+    let mut fields = service.settings(registry);
     fields.insert("label".to_owned(), json!(service.label));
     for instance in &service.instances {
         let text = format!("{} (weight {})", instance.url, instance.weight);

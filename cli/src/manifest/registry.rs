@@ -7,7 +7,7 @@ use hub_core::delivery::RetryPolicy;
 use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::registry::{DeliverySettings, HealthCheck, Service};
-use message_hub_client::{Client, Error};
+use message_hub_client::{Call, Client, Error};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -26,6 +26,8 @@ pub(super) struct Registry {
     pub(super) topics: BTreeMap<ServiceName, RegisteredTopic>,
     pub(super) schedules: BTreeMap<ScheduleName, RegisteredSchedule>,
     pub(super) access: BTreeMap<ServiceName, AccessRule>,
+    /// Versions before 0.5 do not say it.
+    default_max_concurrency: Option<u16>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -80,6 +82,11 @@ pub(super) struct RegisteredSchedule {
     fields: Value,
 }
 
+#[derive(Deserialize)]
+struct ServiceDefaults {
+    default_max_concurrency: Option<u16>,
+}
+
 impl RegisteredSchedule {
     /// The service to which it belongs.
     pub(super) fn sender(&self) -> &str {
@@ -131,7 +138,14 @@ impl Registry {
             Err(Error::Refused(problem)) if problem.code == code::NO_ROUTE.to_string() => BTreeMap::new(),
             read => read?,
         };
-        Ok(Self { schedules, access, ..Self::new(services, topics) })
+
+        let page: ServiceDefaults = client.send(Call::get("/api/v1/services?limit=1")).await?.json()?;
+        Ok(Self {
+            schedules,
+            access,
+            default_max_concurrency: page.default_max_concurrency,
+            ..Self::new(services, topics)
+        })
     }
 
     pub(super) fn new(services: Vec<RegisteredService>, topics: Vec<RegisteredTopic>) -> Self {
@@ -161,8 +175,11 @@ impl RegisteredService {
     }
 
     /// The settings that differ from their defaults, as a registration takes them.
-    pub(super) fn settings(&self) -> Fields {
+    pub(super) fn settings(&self, registry: &Registry) -> Fields {
         let mut delivery = json!(DeliverySettings::default());
+        if let Some(default) = registry.default_max_concurrency {
+            delivery["max_concurrency"] = default.into();
+        }
         delivery["headers"] = json!({});
         let mut health_check = json!(HealthCheck::default());
         health_check["kind"] = "none".into();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hub_core::registry::{HealthCheck, Service};
-use message_hub_client::{Call, Client, Error, segment, source};
+use message_hub_client::{Answer, Call, Client, Error, segment, source};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
@@ -40,12 +40,7 @@ impl ExistingService {
             let client = client.within(client.timeout().saturating_sub(began.elapsed()));
             let read = client.send(Call::get(format!("{BASE}/{}", segment(name)))).await;
             match (read, refused) {
-                (Ok(response), _) => {
-                    return Ok(Some(Self {
-                        fields: response.json()?,
-                        service: crate::output::parse(&response.body)?,
-                    }));
-                }
+                (Ok(response), _) => return Self::parse(&response).map(Some),
                 // Whoever may not read a service may not register it either, and the registration says so.
                 (Err(Error::Refused(problem)), _) if matches!(problem.status, 403 | 404) => return Ok(None),
                 (Err(Error::Refused(problem)), _) if problem.is_passing() => {
@@ -57,6 +52,11 @@ impl ExistingService {
                 (Err(error), _) => return Err(error),
             }
         }
+    }
+
+    /// From the response that shows it.
+    pub(super) fn parse(response: &Answer) -> Result<Self, Error> {
+        Ok(Self { fields: response.json()?, service: crate::output::parse(&response.body)? })
     }
 
     /// The revision to change.

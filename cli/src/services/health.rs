@@ -77,16 +77,20 @@ pub(super) async fn show_one(
     show_with_list(output, &health.to_string().into(), HEALTH, "/instances", CHECKS)?;
 
     if service["delivery"]["mode"] == "pull" {
-        note_if_unpolled(client, name).await;
+        note_why_waiting(client, name).await;
     }
     Ok(())
 }
 
-/// Says so if the messages of a service wait because nobody polls for them.
-pub(super) async fn note_if_unpolled(client: &Client, name: &ServiceName) {
+/// Says so if the messages of a service wait for a limit, or because nobody polls for them.
+pub(super) async fn note_why_waiting(client: &Client, name: &ServiceName) {
     let stats = fetch_optional(client, format!("/api/v1/stats?service={}", segment(name.as_str()))).await;
     let own = stats["services"].as_array().into_iter().flatten().find(|one| one["name"] == name.as_str());
 
+    if let Some(limit) = own.and_then(|own| own.get("limited_by")) {
+        let text = |field: &str| limit[field].as_str().unwrap_or_default();
+        output::note(&format!("{}\nnext: {}", text("explanation"), text("action")));
+    }
     if let Some(since) = own.and_then(|own| own["unpolled_since"].as_str()) {
         output::note(&format!(
             "nobody has polled for the messages of {name} since {since}: start its consumer"

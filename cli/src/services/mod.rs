@@ -15,6 +15,7 @@ use super::{Failure, Output, completers};
 mod deregister;
 mod existing;
 mod health;
+mod limit;
 mod probe;
 mod register;
 mod secret;
@@ -50,6 +51,8 @@ enum Command {
     /// Remove a service, or one instance of it.
     #[command(aliases = ["remove", "delete"])]
     Deregister(deregister::Deregister),
+    /// Change the limits on deliveries to a service; its other settings stay.
+    Limit(limit::Limit),
     /// Stop deliveries to a service; its messages wait.
     Pause(PauseArgs),
     /// Deliver to a paused service again.
@@ -219,6 +222,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     match &args.command {
         Command::Register(register) => return register.run(&client, output).await,
+        Command::Limit(limit) => return limit.run(&client, output).await,
         Command::Watch(watched) => return watched.list_watch().run(&client, output).await,
         Command::Deregister(removal) => removal.confirm(&client).await?,
         _ => {}
@@ -230,7 +234,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     match &args.command {
         Command::List { .. } => output.page(&response.body, LIST),
         // Handled above.
-        Command::Register(_) | Command::Watch(_) => Ok(()),
+        Command::Register(_) | Command::Limit(_) | Command::Watch(_) => Ok(()),
         Command::Get(_) if output.is_table() => {
             let mut service = output::parse(&response.body)?;
             health::mark_unchecked(&mut service);
@@ -304,6 +308,7 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         }
         Command::Watch(watched) => Call::get(watched.list_watch().path),
         Command::Get(service) => Call::get(service_path(&service.name, "")),
+        Command::Limit(limit) => limit.read_call(),
         Command::Deregister(removal) => removal.call(),
         Command::Pause(change) => change.call("pause"),
         Command::Resume(change) => change.call("resume"),
@@ -336,7 +341,7 @@ async fn show_backlog(
     output.item(body, BACKLOG)?;
 
     if output.is_table() && output::parse(body)?["depth"] != 0 {
-        health::note_if_unpolled(client, name).await;
+        health::note_why_waiting(client, name).await;
     }
     Ok(())
 }

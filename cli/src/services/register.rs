@@ -45,8 +45,8 @@ pub(super) struct Register {
     /// Time limit for an attempt, in whole seconds [default: 10s].
     #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     attempt_timeout: Option<u64>,
-    /// Most deliveries at a time on one node, 1 to 200 [default: 200].
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=200), value_name = "N")]
+    /// Most deliveries at a time on one node, 1 to 10,000 [default: the nodes' delivery.default_max_concurrency].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000), value_name = "N")]
     max_concurrency: Option<u16>,
     /// Most deliveries a second from all nodes together, 1 to 100,000 [default: no limit].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "N")]
@@ -75,7 +75,14 @@ pub(super) struct Register {
 }
 
 /// How often to begin again if somebody else changes the service at the same time. Its health changes count, too.
-const MAX_CONFLICT_RETRIES: u32 = 10;
+pub(super) const MAX_CONFLICT_RETRIES: u32 = 10;
+
+/// Prints the warnings in the response to a registration.
+pub(super) fn note_warnings(registered: &Value) {
+    for warning in registered["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        output::note(&format!("warning: {warning}"));
+    }
+}
 
 impl Register {
     /// Registers the service, and says what people may not expect of the result.
@@ -86,6 +93,7 @@ impl Register {
         let (before, response) = self.send(client, &body, &requested).await?;
         let registered = output::parse(&response.body)?;
         show(output, &response, &registered)?;
+        note_warnings(&registered);
         let before = before.as_ref();
         let service = registered.get("service").unwrap_or(&Value::Null);
         let reset = before
@@ -199,7 +207,7 @@ impl Register {
 }
 
 /// Whether the service has changed since it was read.
-fn is_revision_conflict(error: &Error) -> bool {
+pub(super) fn is_revision_conflict(error: &Error) -> bool {
     error.problem().is_some_and(|problem| problem.code == code::REVISION.to_string())
 }
 

@@ -35,6 +35,14 @@ fn topics_order_pull_replies_and_sagas_are_measured_without_loss() -> anyhow::Re
 }
 
 #[test]
+fn a_receiver_with_few_workers_gets_a_little_more_than_it_can_take() -> anyhow::Result<()> {
+    let (exit, report) = bench(&["--handler-time", "100ms", "--workers", "2"])?;
+    assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
+    assert_eq!(report["rate"], 25.0, "{report}");
+    Ok(())
+}
+
+#[test]
 fn what_is_not_delivered_is_found_in_the_store() -> anyhow::Result<()> {
     let (exit, report) = bench(&["--deliver", "off"])?;
     assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");

@@ -180,3 +180,20 @@ async fn a_file_may_be_larger_than_a_request_and_is_checked_whole_before_any_cha
     node.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_limit_changes_only_the_limits() -> anyhow::Result<()> {
+    let (mut node, folder) = start().await?;
+    let user = User { home: folder.path(), url: &node.url };
+    user.succeed("apply -f hub.yaml").await?;
+
+    user.succeed("services limit stock --max-concurrency 200 --rate 7").await?;
+    let exported = user.succeed("export --label shop").await?;
+    assert_eq!(exported["services"]["stock"]["delivery"]["max_concurrency"], 200);
+    assert_eq!(exported["services"]["stock"]["delivery"]["rate_per_second"], 7);
+
+    user.succeed("services limit stock --max-concurrency 10000 --no-rate").await?;
+    assert_eq!(user.succeed("apply -f hub.yaml --dry-run").await?, json!([]));
+    node.stop().await;
+    Ok(())
+}

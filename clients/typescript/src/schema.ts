@@ -1163,8 +1163,8 @@ export interface components {
       max_age_s?: number | null;
       /**
        * Format: int32
-       * @description Most concurrent attempts from one node; default 200. The hub starts with 10 and adapts to how well the target keeps
-       *     up.
+       * @description Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The default is the nodes'
+       *     `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded before version 0.5.
        */
       max_concurrency?: number | null;
       /**
@@ -1191,6 +1191,11 @@ export interface components {
        */
       timeout_ms?: number | null;
     };
+    /**
+     * @description The limit that keeps due messages of a service waiting.
+     * @enum {string}
+     */
+    DeliveryLimit: "slow_start" | "capacity" | "max_concurrency" | "rate" | "slots" | "bytes";
     /**
      * @description How a service gets its messages.
      * @enum {string}
@@ -2010,6 +2015,18 @@ export interface components {
       /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension. */
       status: components["schemas"]["MessageStatus"] | string;
     };
+    /** @description The limit that keeps due messages of a service waiting. */
+    LimitedBy: {
+      /**
+       * @description A command that raises it, or shows more.
+       * @example message-hub services limit orders --max-concurrency 400
+       */
+      action: string;
+      /** @description The limit and what raises it, in one sentence. */
+      explanation: string;
+      /** @description Which limit it is. */
+      limit: components["schemas"]["DeliveryLimit"] | string;
+    };
     /**
      * @description Whether an instance is under maintenance.
      * @example {
@@ -2780,6 +2797,8 @@ export interface components {
       secret?: string | null;
       /** @description The service as it is now. */
       service: components["schemas"]["ServiceView"];
+      /** @description One sentence for each setting that was accepted, but cannot take effect. */
+      warnings?: string[];
     };
     /**
      * @description A service to register, or to update. `{"name", "url"}` is enough.
@@ -3518,6 +3537,11 @@ export interface components {
     ServiceMode: "push" | "pull" | "topic";
     /** @description A page of services, sorted by name. */
     ServicePage: {
+      /**
+       * Format: int32
+       * @description The `delivery.max_concurrency` of a registration that names none.
+       */
+      default_max_concurrency?: number;
       /** @description The services. */
       items: components["schemas"]["ServiceView"][];
       /** @description Where the next page starts; null at the end. */
@@ -3557,6 +3581,7 @@ export interface components {
       deleted_topic?: boolean;
       /** @description As for a flow, but with the messages of all senders. */
       failing: boolean;
+      limited_by?: components["schemas"]["LimitedBy"] | null;
       /** @description `push`, `pull` or `topic`; absent if it is not registered. */
       mode?: string | null;
       /** @description Its name. */
@@ -3749,6 +3774,16 @@ export interface components {
        * @description Open messages: the largest sample, or the present number in the last step; null without a sample.
        */
       backlog: number | null;
+      /**
+       * Format: int32
+       * @description The same for its adaptive limit.
+       */
+      concurrency_limit?: number | null;
+      /**
+       * Format: int32
+       * @description With `service`: its deliveries in flight. The sum of each node's highest sample; a node takes one each second.
+       */
+      in_flight?: number | null;
       /**
        * Format: double
        * @description Its length. The first and the last step may be shorter than the others.

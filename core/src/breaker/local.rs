@@ -20,6 +20,8 @@ const PROBE_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 const CONFIRM_PERIOD: Duration = Duration::from_secs(3);
 /// The time between two of these trials, in which a good message may arrive.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+/// A high `failure_threshold` must not flood a target that may only be overloaded.
+const MAX_CALLS_WHILE_SILENT: u16 = 10;
 
 /// An unhealthy verdict, with the evidence behind it. It holds until a delivery succeeds, not until the window is empty: a
 /// lack of data does not make a target healthy.
@@ -42,6 +44,23 @@ pub struct CallEffects {
     pub verdict_change: Option<bool>,
     /// The outcome to propose for the probe of this epoch.
     pub probe_outcome: Option<(u64, ProbeOutcome)>,
+}
+
+/// What else bears on the result of a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CallContext {
+    /// Another instance of the target works. Failures are then counted, but neither turn the verdict unhealthy nor slow the target
+    /// down.
+    pub has_healthy_instance: bool,
+    /// An earlier call may still succeed. Errors return sooner than successes, so a few among many calls would look like failures
+    /// in a row. They are counted, and the verdict waits for the earlier call.
+    pub awaits_earlier_call: bool,
+    /// The call was a delivery that timed out.
+    pub is_timeout: bool,
+    /// Other nodes deliver, too, so the target may have had successes that this node has not seen.
+    pub has_peers: bool,
+    /// The highest latency of recent successes. A trial may need as long.
+    pub peak_latency: Duration,
 }
 
 /// A delivery that was let through. End it with [`LocalBreaker::finish`], or with [`LocalBreaker::cancel`] if nothing was sent or
@@ -81,7 +100,7 @@ pub struct LocalBreaker {
     pub(super) trial_at: Option<Timestamp>,
     /// The epoch at which the node last asked for the probe, and when it may ask again if the record is still at that epoch.
     pub(super) next_probe_request: Option<(u64, Timestamp)>,
-    /// Most concurrent deliveries after closing; `None` if the breaker sets no limit.
+    /// Most concurrent calls of transactions after closing; `None` if the breaker sets no limit.
     limit: Option<u16>,
     pub(super) closed_epoch: u64,
     /// The newest failure report seen in the votes.
@@ -110,7 +129,7 @@ impl FailureReportTime {
 }
 
 impl LocalBreaker {
-    /// The slow start ends at this many concurrent deliveries: no target gets more.
+    /// The slow start ends at this many concurrent calls.
     pub const SLOW_START_MAX: u16 = 200;
 
     /// The verdict, if it is unhealthy.
@@ -143,7 +162,16 @@ impl LocalBreaker {
         self.streak.record(subject)
     }
 
-    /// Most concurrent deliveries during the slow start.
+    /// If the target is silent: how many more messages have to time out for a verdict. At its adaptive limit of one, each of them
+    /// would take a whole timeout.
+    #[must_use]
+    pub fn missing_timeouts(&self, config: &Config) -> Option<u16> {
+        let missing = config.failure_threshold.saturating_sub(self.window.consecutive());
+        let missing = u16::try_from(missing).unwrap_or(u16::MAX).min(MAX_CALLS_WHILE_SILENT);
+        (missing > 0 && self.streak.is_silent()).then_some(missing)
+    }
+
+    /// Most concurrent calls of transactions during the slow start. Deliveries have their own [limiter](crate::concurrency).
     #[must_use]
     pub const fn limit(&self) -> Option<u16> {
         self.limit
@@ -262,18 +290,17 @@ impl LocalBreaker {
         config: &Config,
         now: Timestamp,
     ) -> CallEffects {
-        self.finish_among(ticket, call, config, now, false)
+        self.finish_with(ticket, call, config, now, CallContext::default())
     }
 
-    /// Like [`Self::finish`], for one of several instances. While any of them works (`any_works`), failures of the others are
-    /// counted, but neither turn the verdict unhealthy nor slow the target down.
-    pub fn finish_among(
+    /// Like [`Self::finish`], with what is known besides the call itself.
+    pub fn finish_with(
         &mut self,
         ticket: CallTicket,
         call: &CallSample,
         config: &Config,
         now: Timestamp,
-        any_healthy: bool,
+        context: CallContext,
     ) -> CallEffects {
         let permit = ticket.permit;
         self.probe_in_flight &= permit == CallPermit::Normal;
@@ -301,15 +328,19 @@ impl LocalBreaker {
         }
         self.window.record(call, config, now);
         self.streak.count(call.evidence, now);
-        if call.evidence == Evidence::Success || !any_healthy {
+        if context.is_timeout {
+            self.streak.record_timeout(call.took, now);
+        }
+        if call.evidence == Evidence::Success || !context.has_healthy_instance {
             self.advance_slow_start(call.evidence);
         }
         let recovers =
             well && !(slow && self.unhealthy.is_some_and(|unhealthy| unhealthy.cause == Cause::SlowRate));
         let was_confirming = self.confirm_until.is_some();
-        let mut verdict_change = self.update_verdict(recovers, any_healthy, config, now);
+        let is_withheld = context.has_healthy_instance || context.awaits_earlier_call;
+        let mut verdict_change = self.update_verdict(recovers, is_withheld, config, now);
         if verdict_change == Some(true) {
-            self.begin_confirmation(call, config, now);
+            self.begin_confirmation(call, context, config, now);
         } else if was_confirming && call.evidence == Evidence::Failure {
             // No message causes such a failure, so the verdict is due at once.
             self.confirm_until = None;
@@ -319,12 +350,24 @@ impl LocalBreaker {
         CallEffects { verdict_change, probe_outcome }
     }
 
-    /// Gives trials the time to refute a new verdict, if bad messages may have caused it. `call` is the one that turned it.
-    fn begin_confirmation(&mut self, call: &CallSample, config: &Config, now: Timestamp) {
+    /// Gives trials the time to refute a new verdict, if bad messages or too many calls may have caused it. `call` is the one that
+    /// turned it.
+    fn begin_confirmation(
+        &mut self,
+        call: &CallSample,
+        context: CallContext,
+        config: &Config,
+        now: Timestamp,
+    ) {
+        let has_worked =
+            self.last_success().is_some_and(|success| now.since(success) <= config.window() + call.took);
+        let for_bad_messages =
+            (has_worked || context.has_peers).then(|| now.plus(CONFIRM_PERIOD.max(context.peak_latency)));
+        let until = self.streak.may_be_overload_until().or(for_bad_messages);
+
         let is_by_streak = self.unhealthy.is_some_and(|unhealthy| unhealthy.cause == Cause::Consecutive);
-        let is_ambiguous = is_by_streak && self.streak.is_ambiguous(config.window() + call.took, now);
-        self.confirm_until = is_ambiguous.then(|| now.plus(CONFIRM_PERIOD));
-        if is_ambiguous {
+        self.confirm_until = until.filter(|until| is_by_streak && self.streak.is_ambiguous() && *until > now);
+        if self.confirm_until.is_some() {
             self.trial_at = Some(now);
         }
     }
@@ -332,7 +375,7 @@ impl LocalBreaker {
     fn update_verdict(
         &mut self,
         recovers: bool,
-        any_healthy: bool,
+        is_withheld: bool,
         config: &Config,
         now: Timestamp,
     ) -> Option<bool> {
@@ -340,7 +383,7 @@ impl LocalBreaker {
         // Ignore a verdict that the settings no longer support.
         let unhealthy =
             self.unhealthy.filter(|unhealthy| Cause::from_counts(&unhealthy.counts, config).is_some());
-        match (unhealthy, Cause::from_counts(&snapshot.counts, config).filter(|_| !any_healthy)) {
+        match (unhealthy, Cause::from_counts(&snapshot.counts, config).filter(|_| !is_withheld)) {
             (None, Some(cause)) => {
                 let since =
                     if cause == Cause::Consecutive { snapshot.streak_began } else { snapshot.bad_since };

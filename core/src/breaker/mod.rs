@@ -17,7 +17,7 @@ mod window;
 
 pub use config::Config;
 pub use lease::ProbeOutcome;
-pub use local::{CallEffects, CallPermit, CallTicket, Gate, LocalBreaker, UnhealthyVerdict};
+pub use local::{CallContext, CallEffects, CallPermit, CallTicket, Gate, LocalBreaker, UnhealthyVerdict};
 pub use overrides::{BreakerOverride, MAX_MODE_DURATION, OverrideError, is_valid_comment};
 pub use record::{Closed, Mode, Phase, Probe, Record, State, Vote};
 pub use report::{BreakerVote, NextReport, Report};

@@ -117,29 +117,43 @@ impl LocalBreaker {
         let is_over = |vote: &Vote| now.since(here(vote.at)) > config.window();
         let mine = closed.votes.get(&me).filter(|vote| !is_over(vote));
         let has_reported = mine.is_some_and(Vote::is_unhealthy);
-        if let Some((cause, unhealthy)) = self.verdict(record, config) {
-            // Repeat a lapsed failure report only for recent failures: others may have had successes in the meantime, and their
-            // votes lapse too.
-            let fresh = self.window.snapshot(config, now).last_failure;
-            let fresh = fresh.is_some_and(|seen| now.since(seen) <= config.window());
-            let should_report = !has_reported && fresh;
-            let not_before = self.confirm_until.unwrap_or(now);
-            return should_report
-                .then_some((BreakerVote::Unhealthy { cause, since: age(unhealthy.since) }, not_before));
+        let success = self.window.snapshot(config, now).last_success;
+        let objection = || {
+            let decide_at = closed.decide_at?;
+            let saw = success.filter(|saw| now.since(*saw) <= config.window())?;
+            let (newest, all_contradicted) =
+                closed.failure_reports(&self.confirmed_counts(config, now), config, is_over)?;
+            let objected = mine.is_some_and(
+                |vote| matches!(vote.verdict, BreakerVote::Healthy { success: Some(at) } if at >= newest),
+            );
+            let objects = !objected && all_contradicted && saw >= here(newest);
+            objects.then(|| {
+                (BreakerVote::Healthy { success: Some(age(saw)) }, here(decide_at).minus(OBJECTION_LEAD_TIME))
+            })
+        };
+
+        let Some((cause, unhealthy)) = self.verdict(record, config) else {
+            let withdrawal = (BreakerVote::Healthy { success: success.map(age) }, now);
+            return if has_reported { Some(withdrawal) } else { objection() };
+        };
+        // In a burst of bad messages, the node that has just had a success is usually confirming its next verdict already.
+        if self.confirm_until > Some(now)
+            && let Some(objection) = objection()
+        {
+            return Some(objection);
         }
-        let snapshot = self.window.snapshot(config, now);
-        let success = snapshot.last_success.map(age);
-        if has_reported {
-            return Some((BreakerVote::Healthy { success }, now));
-        }
-        let decide_at = closed.decide_at?;
-        let saw = snapshot.last_success.filter(|saw| now.since(*saw) <= config.window())?;
-        let (newest, all_contradicted) = closed.failure_reports(&snapshot.counts, config, is_over)?;
-        let objected = mine.is_some_and(
-            |vote| matches!(vote.verdict, BreakerVote::Healthy { success: Some(at) } if at >= newest),
-        );
-        let objects = !objected && all_contradicted && saw >= here(newest);
-        objects.then(|| (BreakerVote::Healthy { success }, here(decide_at).minus(OBJECTION_LEAD_TIME)))
+
+        // Repeat a lapsed failure report only for recent failures: others may have had successes in the meantime, and their votes
+        // lapse too.
+        let is_fresh = self.window.last_failure().is_some_and(|seen| now.since(seen) <= config.window());
+        let vote = BreakerVote::Unhealthy { cause, since: age(unhealthy.since) };
+        (!has_reported && is_fresh).then(|| (vote, self.confirm_until.unwrap_or(now)))
+    }
+
+    /// The counts of the window, without failures in a row that trials may still refute.
+    fn confirmed_counts(&self, config: &Config, now: Timestamp) -> Counts {
+        let counts = self.window.snapshot(config, now).counts;
+        if self.confirm_until > Some(now) { Counts { consecutive: 0, ..counts } } else { counts }
     }
 
     fn build_report(
@@ -153,11 +167,15 @@ impl LocalBreaker {
         let age = |moment: Timestamp| u64::try_from(now.since(moment).as_millis()).unwrap_or(u64::MAX);
         let snapshot = self.window.snapshot(config, now);
         let retry_after_until = self.retry_after_until.filter(|until| *until > now);
+        let counts = match (verdict, self.verdict(record, config)) {
+            (BreakerVote::Unhealthy { .. }, Some((_, unhealthy))) => unhealthy.counts,
+            _ => self.confirmed_counts(config, now),
+        };
         Report {
             service: service.clone(),
             epoch: record.epoch,
             verdict,
-            counts: self.verdict(record, config).map_or(snapshot.counts, |(_, unhealthy)| unhealthy.counts),
+            counts,
             success_age_ms: snapshot.last_success.map(age),
             failure_age_ms: snapshot.last_failure.map(age),
             retry_after_ms: retry_after_until

@@ -10,6 +10,9 @@ use crate::time::Timestamp;
 
 /// Most subjects that a streak remembers: the highest `failure_threshold`.
 const MAX_SUBJECTS: usize = 1_000;
+/// For how many timeouts a silent target may still be working off the calls that have timed out. Less than three, so that its
+/// breaker is open by then.
+const OVERLOAD_TIMEOUTS: f64 = 2.8;
 
 /// What a call was about: a message, or a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +33,16 @@ pub(super) struct FailureStreak {
     /// Whether it includes a failure that no message can cause.
     has_certain_failure: bool,
     last_success: Option<Timestamp>,
+    /// Set if it includes a timeout.
+    silence: Option<Silence>,
+}
+
+/// A time in which calls have timed out, and none has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Silence {
+    since: Timestamp,
+    last_timeout_at: Timestamp,
+    timeout: Duration,
 }
 
 impl FailureStreak {
@@ -66,9 +79,26 @@ impl FailureStreak {
         }
     }
 
-    /// Whether a burst of bad messages explains it as well as an outage: every failure is ambiguous, and the target succeeded
-    /// no more than `period` before `now`.
-    pub(super) fn is_ambiguous(&self, period: Duration, now: Timestamp) -> bool {
-        !self.has_certain_failure && self.last_success.is_some_and(|success| now.since(success) <= period)
+    /// Records a call that timed out at `now`.
+    pub(super) fn record_timeout(&mut self, timeout: Duration, now: Timestamp) {
+        let began = now.minus(timeout).max(self.last_success.unwrap_or_default());
+        let since = self.silence.map_or(began, |silence| silence.since);
+        self.silence = Some(Silence { since, last_timeout_at: now, timeout });
+    }
+
+    /// Until when too many calls explain it as well as an outage; `None` if it includes no timeout.
+    pub(super) fn may_be_overload_until(&self) -> Option<Timestamp> {
+        self.silence.map(|silence| silence.since.plus(silence.timeout.mul_f64(OVERLOAD_TIMEOUTS)))
+    }
+
+    /// Whether a second round of calls has timed out.
+    pub(super) fn is_silent(&self) -> bool {
+        self.silence
+            .is_some_and(|silence| silence.last_timeout_at.since(silence.since) > silence.timeout * 3 / 2)
+    }
+
+    /// Whether bad messages or too many calls can have caused every failure.
+    pub(super) const fn is_ambiguous(&self) -> bool {
+        !self.has_certain_failure
     }
 }

@@ -86,6 +86,11 @@ impl Registration {
     #[must_use]
     pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
         let needs = [
+            (
+                self.delivery.max_concurrency > DeliverySettings::MAX_CONCURRENCY_V0_4,
+                Formats::V0_5,
+                "/delivery/max_concurrency",
+            ),
             (self.delivery.ordering == KeyOrdering::Strict, Formats::V0_4, "/delivery/ordering"),
             (self.publications_only, Formats::V0_4, "/delivery/mode"),
             (self.delivery.mode != DeliveryMode::Push, Formats::V0_3, "/delivery/mode"),

@@ -76,6 +76,7 @@ fn difference(before: &State, after: &State) -> State {
         formats: after.formats,
         upgraded_at: after.upgraded_at,
         limits_history_by_default: after.limits_history_by_default,
+        founded_with: after.founded_with,
         origins: Arc::clone(&after.origins),
         restore_hold: after.restore_hold,
         database: after.database.clone(),

@@ -108,6 +108,7 @@ pub(super) fn admit(state: &mut State, index: u64, command: &Command) -> Result<
         // A new cluster has no older nodes to wait for.
         state.formats = Formats::supported_by(version);
         state.limits_history_by_default = state.formats >= Formats::V0_4;
+        state.founded_with = Some(state.formats).filter(|formats| *formats >= Formats::V0_5);
     }
     state.members.insert(id, member);
     state.last_node = state.last_node.max(id);
@@ -131,6 +132,49 @@ pub(super) fn set_draining(state: &mut State, node: NodeId, draining: bool) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control::test_log::apply_checked;
+    use crate::control::{Machine, Registration, Reply};
+
+    fn admit_first(machine: &mut Machine, version: &str) {
+        let (raft_addr, rest_url) = ("10.0.0.1:8300".into(), "http://10.0.0.1:8200".into());
+        apply_checked(
+            machine,
+            Command::Admit {
+                node: Some(NodeId(1)),
+                incarnation: 1,
+                raft_addr,
+                rest_url,
+                version: version.into(),
+            },
+        );
+    }
+
+    #[test]
+    fn a_new_cluster_has_the_highest_ceiling_as_its_default() {
+        let mut machine = Machine::default();
+        admit_first(&mut machine, "0.5.0");
+
+        assert_eq!(machine.state().default_max_concurrency(None), 10_000);
+        assert_eq!(machine.state().default_max_concurrency(Some(50)), 50);
+    }
+
+    #[test]
+    fn an_upgraded_cluster_keeps_its_default_ceiling_and_allows_higher_ones_once_the_upgrade_is_finished() {
+        let mut machine = Machine::default();
+        admit_first(&mut machine, "0.4.0");
+        admit_first(&mut machine, "0.5.0");
+        let mut registration = Registration::named("shop");
+        registration.delivery.max_concurrency = 201;
+        let register = Command::Register(Box::new(registration));
+
+        assert_eq!(machine.state().default_max_concurrency(Some(5_000)), 200);
+        assert!(matches!(apply_checked(&mut machine, register.clone()), Reply::Refused(_)));
+
+        apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_5));
+        assert_eq!(machine.state().default_max_concurrency(None), 200);
+        assert_eq!(machine.state().default_max_concurrency(Some(5_000)), 5_000);
+        assert!(matches!(apply_checked(&mut machine, register), Reply::Service { .. }));
+    }
 
     #[test]
     fn one_node_too_many_hears_of_the_limit_once_all_nodes_know_it() {

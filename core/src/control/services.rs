@@ -13,8 +13,8 @@ use super::{
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{
-    CheckKind, DeliveryMode, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES, Secret, Service,
-    TargetUrl, check_registration, check_secret,
+    CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES,
+    Secret, Service, TargetUrl, check_registration, check_secret,
 };
 use crate::time::Timestamp;
 use crate::transaction;
@@ -56,6 +56,14 @@ pub(super) const fn service_reply(name: ServiceName, created: bool, secret: Opti
 }
 
 impl State {
+    /// The `max_concurrency` of a registration that names none. `configured` is the node's setting. Without it, an upgraded cluster
+    /// keeps its default, which its services may rely on.
+    #[must_use]
+    pub fn default_max_concurrency(&self, configured: Option<u16>) -> u16 {
+        let at_founding = DeliverySettings::highest_concurrency(self.founded_with.unwrap_or_default());
+        configured.unwrap_or(at_founding).min(DeliverySettings::highest_concurrency(self.formats))
+    }
+
     /// The service as this registration would leave it at `now`. Changes nothing.
     ///
     /// # Errors

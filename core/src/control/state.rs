@@ -99,6 +99,10 @@ pub struct State {
     /// [`Formats::V0_4`] or newer, and never restored.
     #[serde(default)]
     pub limits_history_by_default: bool,
+    /// The formats with which the cluster was founded, for defaults that an upgrade must not change. Recorded from
+    /// [`Formats::V0_5`] on.
+    #[serde(default)]
+    pub founded_with: Option<Formats>,
     /// The clusters whose state this one was restored from, the oldest first: it answers for their transactions.
     pub origins: Arc<[u128]>,
     /// Set when a cluster is restored; an operator ends it.

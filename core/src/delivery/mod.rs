@@ -5,6 +5,7 @@ mod attempt;
 mod lease;
 mod outcome;
 mod retry;
+mod retry_budget;
 
 pub use admission::{Admission, may_call};
 pub use attempt::{Claim, SettleOutcome, Settlement};
@@ -15,3 +16,4 @@ pub use outcome::{
     TargetResponse, TransportError, UnknownReason, status_error_message,
 };
 pub use retry::RetryPolicy;
+pub use retry_budget::RetryBudget;

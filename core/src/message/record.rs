@@ -48,6 +48,12 @@ pub struct Message {
 }
 
 impl Message {
+    /// Bytes of its content and metadata.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        (self.content.len() + self.metadata.as_deref().map_or(0, str::len)) as u64
+    }
+
     /// Whether the target's response is kept whole.
     #[must_use]
     pub fn keeps_reply(&self) -> bool {

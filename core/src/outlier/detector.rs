@@ -14,6 +14,8 @@ use crate::time::Timestamp;
 
 /// It is unknown when a trial that is under way will end: check again after this time.
 const TRIAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// An instance counts as busy when it has its part of this many calls, however high the service's ceiling is.
+const SPILLOVER_CONCURRENCY: u16 = 200;
 
 /// What one node remembers about the instances of a service: only those that have had problems. For the only instance of a
 /// service, it remembers just the cooldown, and leaves the rest to the circuit breaker.
@@ -326,7 +328,7 @@ impl OutlierDetector {
         if working.iter().any(|candidate| suspect(candidate.instance)) {
             // Instances with failing checks get only the calls that the others cannot take.
             let whole: u64 = all.iter().map(|instance| u64::from(instance.weight)).sum();
-            let most = u64::from(service.delivery.max_concurrency);
+            let most = u64::from(service.delivery.max_concurrency.min(SPILLOVER_CONCURRENCY));
             let has_capacity = |instance: &Instance| {
                 let part = (most * u64::from(instance.weight)).div_ceil(whole.max(1));
                 u64::from(in_flight(&instance.id)) < part

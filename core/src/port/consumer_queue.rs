@@ -56,7 +56,7 @@ pub trait ConsumerQueue: Send + Sync + 'static {
     async fn take(&self, take: Take, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
     /// Like [`Self::take`], but only for messages whose expired leases have used up their retries: their own limit, or else
-    /// `max_retries`. Ignores `max_bytes`, and may leave the work to the leader.
+    /// `max_retries`. May exceed `max_bytes`, and may leave the work to the leader.
     async fn take_exhausted(
         &self,
         take: Take,

@@ -20,6 +20,8 @@ pub struct Receive<'a> {
     pub lease: Duration,
     /// Time limit for each call to the store.
     pub timeout: Duration,
+    /// Whether the consumer waits for messages, and does not only ask for those that are due now.
+    pub is_long_poll: bool,
     /// Completes when the consumer stops waiting. A call to the store that has begun is finished first.
     pub wait: Pin<Box<dyn Future<Output = ()> + Send + 'a>>,
 }

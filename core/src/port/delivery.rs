@@ -1,5 +1,6 @@
 //! The delivery queue: which messages this node may attempt now, and how attempts end.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,53 @@ pub struct FreeSlots {
     pub count: u32,
     /// How long the claims should last: the attempt timeout plus 10 s.
     pub lease: Duration,
+    /// The target gets no further message once its contents and metadata have reached this size.
+    pub max_bytes: u64,
+}
+
+impl FreeSlots {
+    /// Slots for messages of any size.
+    #[must_use]
+    pub const fn new(target: ServiceName, count: u32, lease: Duration) -> Self {
+        Self { target, count, lease, max_bytes: u64::MAX }
+    }
+
+    /// Adds up the entries of each target, in the place of its first.
+    #[must_use]
+    pub fn merge(wants: &[Self]) -> Vec<Self> {
+        let mut merged: Vec<Self> = Vec::new();
+        let mut positions = HashMap::new();
+        for want in wants {
+            let position = *positions.entry(&want.target).or_insert(merged.len());
+            match merged.get_mut(position) {
+                Some(first) => {
+                    first.count = first.count.saturating_add(want.count);
+                    first.max_bytes = first.max_bytes.saturating_add(want.max_bytes);
+                }
+                None => merged.push(want.clone()),
+            }
+        }
+        merged
+    }
+
+    /// The size at which a whole claim ends. Without it, each of many targets could exceed its own limit by a large message.
+    #[must_use]
+    pub fn total_bytes(wants: &[Self]) -> u64 {
+        wants.iter().map(|want| want.max_bytes).fold(0, u64::saturating_add)
+    }
+
+    /// The targets for which a limit on bytes has ended the claim, so that more of their messages may be due.
+    #[must_use]
+    pub fn truncated(wants: &[Self], claimed: &[Claimed]) -> HashSet<ServiceName> {
+        let mut bytes = HashMap::<_, u64>::new();
+        for Claimed { message, .. } in claimed {
+            *bytes.entry(&message.target).or_default() += message.bytes();
+        }
+
+        let is_full = bytes.values().sum::<u64>() >= Self::total_bytes(wants);
+        let is_truncated = |want: &&Self| is_full || bytes.get(&want.target) >= Some(&want.max_bytes);
+        wants.iter().filter(is_truncated).map(|want| want.target.clone()).collect()
+    }
 }
 
 /// Signals from the queue to the dispatcher.
@@ -74,7 +122,8 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     /// The next signal. Signals are kept until they are taken; one consumer.
     async fn next(&self) -> QueueSignal;
 
-    /// Claims due messages in one durable step, within a target by priority and waiting time.
+    /// Claims due messages in one durable step, within a target by priority and waiting time. Serves the targets in their order,
+    /// until it has reached [`FreeSlots::total_bytes`].
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
     /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all messages, it is the least
@@ -106,8 +155,8 @@ pub trait DeliveryQueue: Send + Sync + 'static {
 
 /// Free delivery slots, which the store asks for when a message is accepted.
 pub trait DeliverySlots: Send + Sync + 'static {
-    /// Takes a slot for one message of `target` if the target may be called now. Returns the lease that the claim needs.
-    fn try_reserve(&self, target: &ServiceName) -> Option<Duration>;
+    /// Takes a slot for one message of this size if the target may be called now. Returns the lease that the claim needs.
+    fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration>;
     /// Gives a reserved slot back: the message was not written, or will not be handed over.
     fn release(&self, target: &ServiceName);
 }

@@ -9,8 +9,8 @@ use subtle::ConstantTimeEq as _;
 
 use super::{Health, HealthCheck};
 use crate::breaker;
+use crate::control::Formats;
 use crate::delivery::RetryPolicy;
-use crate::fairness::AdaptiveConcurrency;
 use crate::id::{InstanceId, ServiceName};
 use crate::limit::Rate;
 use crate::time::Timestamp;
@@ -116,7 +116,8 @@ pub struct DeliverySettings {
     pub path: Arc<str>,
     /// Time limit for an attempt, 100 ms to 300 s; default 10 s.
     pub timeout_ms: u32,
-    /// Maximum attempts at a time on one node, 1 to 200; default 200. If the target cannot keep up, there are fewer.
+    /// Maximum attempts at a time on one node, 1 to 10,000. The adaptive limit stays at or below it. The default of a
+    /// registration depends on the cluster; the one here is valid in all formats.
     pub max_concurrency: u16,
     /// Extra headers for every delivery: lower-case names, none hop-by-hop, none of the hub's own.
     pub headers: Vec<(Arc<str>, Arc<str>)>,
@@ -135,8 +136,18 @@ pub struct DeliverySettings {
 }
 
 impl DeliverySettings {
+    /// The highest valid `max_concurrency`.
+    pub const MAX_CONCURRENCY: u16 = 10_000;
+    /// The highest that versions before 0.5 accept, and their default.
+    pub const MAX_CONCURRENCY_V0_4: u16 = 200;
     /// The highest valid `rate_per_second`.
     pub const MAX_PER_SECOND: u32 = 100_000;
+
+    /// The highest `max_concurrency` that these formats allow.
+    #[must_use]
+    pub fn highest_concurrency(formats: Formats) -> u16 {
+        if formats >= Formats::V0_5 { Self::MAX_CONCURRENCY } else { Self::MAX_CONCURRENCY_V0_4 }
+    }
 
     /// How deliveries are spread over time, if their rate is limited: at most a tenth of a second's worth at once.
     #[must_use]
@@ -152,7 +163,7 @@ impl Default for DeliverySettings {
             mode: DeliveryMode::Push,
             path: "/messages".into(),
             timeout_ms: 10_000,
-            max_concurrency: AdaptiveConcurrency::MAX_LIMIT,
+            max_concurrency: Self::MAX_CONCURRENCY_V0_4,
             headers: Vec::new(),
             max_age_s: None,
             rate_per_second: None,

@@ -230,7 +230,13 @@ fn check_delivery(errors: &mut Vec<FieldError>, delivery: &DeliverySettings) {
         100,
         hub_types::consumer::MAX_ATTEMPT_TIMEOUT_MS,
     );
-    check_range(errors, "/delivery/max_concurrency", delivery.max_concurrency, 1, 200);
+    check_range(
+        errors,
+        "/delivery/max_concurrency",
+        delivery.max_concurrency,
+        1,
+        DeliverySettings::MAX_CONCURRENCY,
+    );
     if let Some(rate) = delivery.rate_per_second {
         check_range(errors, "/delivery/rate_per_second", rate, 1, DeliverySettings::MAX_PER_SECOND);
     }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::{Counts, Flow, Query, Range, Report};
+use super::{Concurrency, Counts, Flow, Query, Range, Report};
 use crate::access::Denial;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
@@ -25,6 +25,7 @@ struct Bucket {
     denials: HashMap<Denial, u64>,
     total_backlog: Option<u64>,
     backlogs: HashMap<ServiceName, u64>,
+    concurrency: HashMap<ServiceName, Concurrency>,
     is_truncated: bool,
 }
 
@@ -102,6 +103,21 @@ impl History {
         }
     }
 
+    pub(super) fn sample_concurrency(&mut self, samples: &[(ServiceName, Concurrency)], now: Timestamp) {
+        for bucket in self.current(now) {
+            for (target, sample) in samples {
+                if let Some(peak) = bucket.concurrency.get_mut(target) {
+                    peak.in_flight = peak.in_flight.max(sample.in_flight);
+                    peak.limit = peak.limit.max(sample.limit);
+                } else if bucket.concurrency.len() < MAX_PER_STEP {
+                    bucket.concurrency.insert(target.clone(), *sample);
+                } else {
+                    bucket.is_truncated = true;
+                }
+            }
+        }
+    }
+
     pub(super) fn report(&self, query: &Query, now: Timestamp) -> Report {
         let mut report = Report::empty(query.range);
         let ring = if query.range == Range::Day { &self.day } else { &self.hour };
@@ -129,7 +145,8 @@ impl Bucket {
         report.is_truncated |= self.is_truncated;
         match &query.target {
             Some(target) => {
-                step.backlog = self.total_backlog.map(|_| self.backlogs.get(target).copied().unwrap_or(0))
+                step.backlog = self.total_backlog.map(|_| self.backlogs.get(target).copied().unwrap_or(0));
+                step.concurrency = self.concurrency.get(target).copied();
             }
             None => (step.counts, step.backlog) = (self.total, self.total_backlog),
         }

@@ -7,4 +7,4 @@ mod report;
 
 pub use counts::{Counts, Flow};
 pub use recorder::Recorder;
-pub use report::{FlowCounts, NodeReport, Query, Range, Report, Step};
+pub use report::{Bottlenecks, Concurrency, FlowCounts, NodeReport, Query, Range, Report, Step};

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::history::History;
-use super::{Counts, Flow, Query, Report};
+use super::{Bottlenecks, Concurrency, Counts, Flow, Query, Report};
 use crate::access::Denial;
+use crate::concurrency::Bottleneck;
 use crate::delivery::AttemptOutcome;
 use crate::id::ServiceName;
 use crate::message::NewMessage;
@@ -26,6 +27,7 @@ pub struct Recorder {
     started: Instant,
     history: Arc<Mutex<History>>,
     last_polls: Arc<Mutex<HashMap<ServiceName, Instant>>>,
+    bottlenecks: Arc<Mutex<Bottlenecks>>,
     denial_listener: Arc<OnceLock<DenialListener>>,
 }
 
@@ -38,6 +40,7 @@ impl Recorder {
             clock,
             history: Arc::default(),
             last_polls: Arc::default(),
+            bottlenecks: Arc::default(),
             denial_listener: Arc::default(),
         }
     }
@@ -115,6 +118,18 @@ impl Recorder {
         self.history.lock().sample_backlogs(depths, self.clock.now());
     }
 
+    /// Takes a sample of this node's deliveries, and of what limits them.
+    pub fn sample_deliveries(&self, samples: &[(ServiceName, Concurrency)], bottlenecks: Bottlenecks) {
+        self.history.lock().sample_concurrency(samples, self.clock.now());
+        *self.bottlenecks.lock() = bottlenecks;
+    }
+
+    /// What limits the deliveries from this node to a service.
+    #[must_use]
+    pub fn bottleneck(&self, service: &ServiceName) -> Option<Bottleneck> {
+        self.bottlenecks.lock().get(service).copied()
+    }
+
     /// How long it has been counting.
     #[must_use]
     pub fn uptime(&self) -> Duration {
@@ -125,7 +140,8 @@ impl Recorder {
     #[must_use]
     pub fn report(&self, query: &Query) -> Report {
         let history = self.history.lock().clone();
-        Report { poll_ages: Some(self.poll_ages()), ..history.report(query, self.clock.now()) }
+        let bottlenecks = self.bottlenecks.lock().clone();
+        Report { poll_ages: Some(self.poll_ages()), bottlenecks, ..history.report(query, self.clock.now()) }
     }
 
     fn poll_ages(&self) -> HashMap<ServiceName, Duration> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Counts, Flow};
 use crate::access::Denial;
+use crate::concurrency::Bottleneck;
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
@@ -106,6 +107,25 @@ pub struct Step {
     pub counts: Counts,
     /// The largest backlog that was sampled.
     pub backlog: Option<u64>,
+    /// The highest samples, if the query has a target. Nodes of version 0.4 leave it out.
+    #[serde(default)]
+    pub concurrency: Option<Concurrency>,
+}
+
+/// The deliveries to one service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Concurrency {
+    /// How many are in flight.
+    pub in_flight: u32,
+    /// How many the adaptive limit allows.
+    pub limit: u32,
+}
+
+impl AddAssign for Concurrency {
+    fn add_assign(&mut self, other: Self) {
+        self.in_flight += other.in_flight;
+        self.limit += other.limit;
+    }
 }
 
 /// The counts of one flow, or of several together.
@@ -144,7 +164,13 @@ pub struct Report {
     /// It says something only with the node's uptime, so [`Self::merge`] ignores it.
     #[serde(default)]
     pub poll_ages: Option<HashMap<ServiceName, Duration>>,
+    /// What limits each service with waiting messages, whatever the period. Nodes of version 0.4 leave it out.
+    #[serde(default)]
+    pub bottlenecks: Bottlenecks,
 }
+
+/// What limits each service with waiting messages.
+pub type Bottlenecks = HashMap<ServiceName, Bottleneck>;
 
 /// The keys of a JSON object can only be strings.
 fn to_pairs<S: Serializer>(
@@ -176,6 +202,13 @@ impl Report {
             own.counts += &other.counts;
             // Each node samples the backlog of the whole cluster.
             own.backlog = own.backlog.max(other.backlog);
+            if let Some(concurrency) = other.concurrency {
+                *own.concurrency.get_or_insert_default() += concurrency;
+            }
+        }
+        for (service, bottleneck) in other.bottlenecks {
+            let own = self.bottlenecks.entry(service).or_insert(bottleneck);
+            *own = bottleneck.max(*own);
         }
         for (flow, counts) in other.flows {
             *self.flows.entry(flow).or_default() += &counts;

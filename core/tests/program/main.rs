@@ -1,6 +1,7 @@
-//! Tests of the domain as a whole: in the bytes of every release, and against reference models.
+//! Tests of the domain as a whole: in the bytes of every release, against reference models, and in simulations.
 
 #![cfg(test)]
 
+mod concurrency;
 mod golden;
 mod properties;

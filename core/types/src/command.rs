@@ -54,6 +54,8 @@ commands! {
     services_blocked_keys(name) = "services blocked-keys {}";
     services_test(name) = "services test {}";
     services_register(name, address) = "services register {} {}";
+    services_limit_concurrency(name, count) = "services limit {} --max-concurrency {}";
+    services_limit_rate(name, rate) = "services limit {} --rate {}";
     services_pause(name) = "services pause {}";
     services_resume(name) = "services resume {}";
     services_rotate_secret(name) = "services secret rotate {}";
@@ -96,6 +98,8 @@ commands! {
     cluster_status() = "cluster status";
     cluster_drain(node) = "cluster drain {}";
     cluster_undrain(node) = "cluster undrain {}";
+    config_show() = "config show";
+    cluster_upgrade_finish() = "cluster upgrade --finish";
     cluster_resume() = "cluster resume";
     cluster_finish_upgrade() = "cluster upgrade --finish";
 }

@@ -98,6 +98,12 @@ enums! {
         FanOut = "fan_out", Backfill = "backfill", Operator = "operator",
     }
 
+    /// The limit that keeps due messages of a service waiting.
+    DeliveryLimit {
+        SlowStart = "slow_start", Capacity = "capacity", MaxConcurrency = "max_concurrency", Rate = "rate",
+        Slots = "slots", Bytes = "bytes",
+    }
+
     /// What delays a message beyond its own schedule.
     HeldBackBy {
         Pause = "pause", CircuitBreaker = "circuit_breaker", RetryAfter = "retry_after",

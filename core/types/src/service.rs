@@ -104,10 +104,10 @@ pub struct DeliveryInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(minimum = 100, maximum = 300_000))]
     pub timeout_ms: Option<u32>,
-    /// Most concurrent attempts from one node; default 200. The hub starts with 10 and adapts to how well the target keeps
-    /// up.
+    /// Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The default is the nodes'
+    /// `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded before version 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 200))]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 10_000))]
     pub max_concurrency: Option<u16>,
     /// Additional headers for every delivery. The value `(hidden)` leaves a registered one as it is.
     #[serde(skip_serializing_if = "Option::is_none")]

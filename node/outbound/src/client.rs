@@ -10,7 +10,7 @@ use hub_core::delivery::TransportError;
 use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
-use hyper::{Method, Request, Response, Uri};
+use hyper::{Method, Request, Response, Uri, Version};
 use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -19,6 +19,7 @@ use super::connections::{ConnectionFactory, Connections, DEFAULT_LIFETIMES, Life
 use super::connector::ConnectionInfo;
 use super::dialer::{Dialer, TcpDialer};
 use super::failure::{BuildError, Disposition, classify};
+use super::sockets::Sockets;
 use super::{Guard, Proxies, Resolver, SendState};
 
 /// The header of a 202 whose target wants to confirm the request later.
@@ -36,8 +37,8 @@ pub struct Options {
     pub connect_timeout_ms: u32,
     /// How long an unused connection is kept, in milliseconds; default 60,000.
     pub idle_timeout_ms: u32,
-    /// Unused connections kept for one target address; default 256.
-    pub max_idle_per_target: usize,
+    /// With this many connections open, each new one closes an idle one; default 1,024.
+    pub max_connections: Reloadable<usize>,
     /// PEM file of certificate authorities that are trusted in addition to the public ones.
     pub ca_file: Option<PathBuf>,
     /// Forward proxies; default none.
@@ -51,7 +52,7 @@ impl Default for Options {
         Self {
             connect_timeout_ms: 5_000,
             idle_timeout_ms: 60_000,
-            max_idle_per_target: 256,
+            max_connections: 1_024.into(),
             ca_file: None,
             proxies: Proxies::default(),
             dialer: Arc::new(TcpDialer),
@@ -76,7 +77,9 @@ impl Options {
         resolver: Arc<dyn Resolver>,
     ) -> Result<Outbound, BuildError> {
         let limit = self.connect_timeout_ms;
-        let factory = ConnectionFactory { tls: self.tls()?, options: self, lifetimes, guard, resolver };
+        let sockets = Sockets::new(self.max_connections.clone());
+        let factory =
+            ConnectionFactory { tls: self.tls()?, options: self, lifetimes, guard, resolver, sockets };
         Ok(Outbound { connections: factory.connections(limit).into(), factory: Arc::new(factory) })
     }
 
@@ -240,6 +243,12 @@ impl Outbound {
             () = sleep(body_timeout) => BodyEnd::Failed(TransportError::Timeout),
             () = deadline => BodyEnd::Failed(TransportError::Timeout),
         };
+
+        if head.version < Version::HTTP_2
+            && let Some(info) = head.extensions.get::<Arc<ConnectionInfo>>()
+        {
+            self.factory.sockets.end_request(info.socket);
+        }
 
         let defer = head.headers.get(HUB_DEFER).filter(|_| head.status.is_success());
         let defer = defer.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());

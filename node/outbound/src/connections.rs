@@ -9,6 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use super::connector::{GuardedConnector, TimeoutConnector};
 use super::pool::Pool;
+use super::sockets::Sockets;
 use super::{Guard, Options, Resolver};
 
 /// How long connections are used.
@@ -33,6 +34,7 @@ pub(super) struct ConnectionFactory {
     pub(super) lifetimes: Lifetimes,
     pub(super) guard: Arc<dyn Guard>,
     pub(super) resolver: Arc<dyn Resolver>,
+    pub(super) sockets: Arc<Sockets>,
 }
 
 /// The connections, and the connector for plain TCP.
@@ -60,7 +62,6 @@ impl ConnectionFactory {
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .pool_idle_timeout(Duration::from_millis(u64::from(self.options.idle_timeout_ms)))
-            .pool_max_idle_per_host(self.options.max_idle_per_target)
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
             .http2_keep_alive_interval(self.lifetimes.keep_alive)
@@ -72,8 +73,8 @@ impl ConnectionFactory {
             .http1_allow_spaces_after_header_name_in_responses(true)
             .http1_allow_obsolete_multiline_headers_in_responses(true)
             .http1_ignore_invalid_headers_in_responses(true);
-        let connectors =
-            [negotiated, http1].map(|https| TimeoutConnector::new(https, guarded.clone(), timeout));
+        let connectors = [negotiated, http1]
+            .map(|https| TimeoutConnector::new(https, guarded.clone(), Arc::clone(&self.sockets), timeout));
         let pool = Pool::new(builder, connectors, self.lifetimes.max_age);
         Connections { pool, guarded }
     }

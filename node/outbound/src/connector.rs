@@ -21,6 +21,7 @@ use tower::Service;
 
 use super::dns::{Resolver, SharedResolver};
 use super::failure::ConnectFailure;
+use super::sockets::{SocketGuard, SocketId, Sockets};
 use super::{Dialer, Guard, Proxies, ResolveError, Socket, tunnel};
 
 type Connecting<T> = Pin<Box<dyn Future<Output = Result<T, ConnectFailure>> + Send>>;
@@ -170,6 +171,7 @@ impl Service<Uri> for GuardedConnector {
 pub(super) struct TimeoutConnector {
     inner: hyper_rustls::HttpsConnector<GuardedConnector>,
     guarded: GuardedConnector,
+    sockets: Arc<Sockets>,
     timeout: Duration,
 }
 
@@ -177,9 +179,10 @@ impl TimeoutConnector {
     pub(super) const fn new(
         inner: hyper_rustls::HttpsConnector<GuardedConnector>,
         guarded: GuardedConnector,
+        sockets: Arc<Sockets>,
         timeout: Duration,
     ) -> Self {
-        Self { inner, guarded, timeout }
+        Self { inner, guarded, sockets, timeout }
     }
 }
 
@@ -196,9 +199,11 @@ impl Service<Uri> for TimeoutConnector {
         let mut connecting = self.inner.call(target.clone());
         let guarded = self.guarded.clone();
         let limit = self.timeout;
+        let sockets = Arc::clone(&self.sockets);
         Box::pin(async move {
+            let socket = sockets.open().await;
             match timeout(limit, &mut connecting).await {
-                Ok(Ok(stream)) => Ok(TokioIo::new(TrackedStream::new(TokioIo::new(stream)))),
+                Ok(Ok(stream)) => Ok(TokioIo::new(TrackedStream::new(TokioIo::new(stream), socket))),
                 Ok(Err(error)) => Err(match error.downcast::<ConnectFailure>() {
                     Ok(failure) => *failure,
                     Err(error) => ConnectFailure::Tls(error),
@@ -218,6 +223,7 @@ const NO_STATUS: u16 = 1;
 /// begins.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionInfo {
+    pub(super) socket: SocketId,
     /// Whether a request was answered on it.
     responded: AtomicBool,
     /// The status at the start of the newest HTTP/1 response; 0 while nothing has arrived since the request.
@@ -253,14 +259,19 @@ pub(super) struct TrackedStream<S> {
     info: Arc<ConnectionInfo>,
     /// The first bytes since the last write.
     start: Vec<u8>,
+    /// Whether it has written since it last read, so that the next write belongs to the same request.
+    is_writing: bool,
+    socket: SocketGuard,
 }
 
 impl<S> TrackedStream<S> {
-    pub(super) fn new(stream: S) -> Self {
-        Self { stream, info: Arc::default(), start: Vec::with_capacity(STATUS_LINE_LEN) }
+    pub(super) fn new(stream: S, socket: SocketGuard) -> Self {
+        let info = Arc::new(ConnectionInfo { socket: socket.id, ..ConnectionInfo::default() });
+        Self { stream, info, start: Vec::with_capacity(STATUS_LINE_LEN), is_writing: false, socket }
     }
 
     fn record_read(&mut self, read: &[u8]) {
+        self.is_writing = false;
         if read.is_empty() || self.start.len() == STATUS_LINE_LEN {
             return;
         }
@@ -271,6 +282,9 @@ impl<S> TrackedStream<S> {
     /// Ignores a failed write, because a target may answer and hang up before it has read everything. Reading then shows the
     /// answer, or at least the end of the stream.
     fn written(&mut self, result: io::Result<usize>, whole: usize) -> usize {
+        if !std::mem::replace(&mut self.is_writing, true) {
+            self.socket.begin_request();
+        }
         self.start.clear();
         self.info.last_status.store(0, Ordering::Release);
         result.unwrap_or(whole)
@@ -295,7 +309,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        if Pin::new(&mut self.stream).poll_read(cx, buffer)?.is_pending() {
+            // To the pool, an eviction looks like a target that closes an idle connection.
+            let is_evicted = !self.is_writing && self.socket.is_evicted(cx);
+            return if is_evicted { Poll::Ready(Ok(())) } else { Poll::Pending };
+        }
+
         self.record_read(buffer.filled().get(before..).unwrap_or_default());
         Poll::Ready(Ok(()))
     }

@@ -13,6 +13,7 @@ mod participant_response;
 mod pool;
 mod proxy;
 mod retry_after;
+mod sockets;
 mod spans;
 mod tunnel;
 

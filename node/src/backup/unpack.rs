@@ -24,7 +24,7 @@ const READ_CONNECTIONS: u32 = 1;
 struct NoSlots;
 
 impl DeliverySlots for NoSlots {
-    fn try_reserve(&self, _: &ServiceName) -> Option<Duration> {
+    fn try_reserve(&self, _: &ServiceName, _: u64) -> Option<Duration> {
         None
     }
 

@@ -82,6 +82,7 @@ fn value(key: &SettingSpec, loaded: &Loaded) -> String {
 fn to_toml(form: ValueKind, value: &str) -> String {
     let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
     match form {
+        ValueKind::Number if value.is_empty() => quoted(value),
         ValueKind::Number => number(value).map_or_else(|_| value.to_owned(), |number| number.to_string()),
         ValueKind::Bool => boolean(value).map_or_else(|| value.to_owned(), |on| on.to_string()),
         ValueKind::Text => quoted(value),

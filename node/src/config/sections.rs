@@ -43,8 +43,8 @@ settings! {
         extra_port: u16 = "0",
         /// Base URL at which clients and other nodes reach this node. Derived from `listen` when empty.
         advertise: Option<String> = "",
-        /// Limit on open connections. Others wait to be accepted.
-        max_connections: usize = reload "8192",
+        /// Limit on open connections. Others wait to be accepted. Empty: 8,192, or fewer if the system allows few open files.
+        max_connections: Option<usize> = reload "",
         /// Limit on requests at a time. Others get 503 at once.
         max_in_flight: usize = reload "4096",
         /// A request's header must arrive within this time.
@@ -276,8 +276,14 @@ settings! {
     delivery: Delivery {
         /// Retries after the first attempt, 0 to 100, unless the message or its service says otherwise.
         max_retries: u8 = reload "12" as "MAX_RETRIES",
-        /// Limit on deliveries at a time on one node. No target gets more than a quarter.
-        slots: u32 = reload "1024",
+        /// Limit on deliveries at a time on one node. No service gets more than three quarters. Empty: 14,000, or fewer if the
+        /// system allows few open files.
+        slots: Option<u32> = reload "",
+        /// Limit on content and metadata of these deliveries; at least 4MiB. No service gets more than three quarters.
+        max_bytes: ByteSize = reload "64MiB",
+        /// The `max_concurrency` of a registration that names none, 1 to 10,000. Empty: 10,000, or 200 in a cluster that was
+        /// founded before version 0.5.
+        default_max_concurrency: Option<u16> = reload "",
         /// A connection to a target must be up within this time.
         connect_timeout: Duration = reload "5s",
         /// Limit on health checks at once per node.

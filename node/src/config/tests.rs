@@ -58,7 +58,7 @@ fn later_layers_win() {
     })
     .unwrap();
     assert_eq!(loaded.config.rest.listen.port(), 3);
-    assert_eq!(loaded.config.rest.max_connections, 5);
+    assert_eq!(loaded.config.rest.max_connections, Some(5));
     assert_eq!(&*loaded.config.log.level, "debug");
     assert_eq!(loaded.config.delivery.max_retries, 3);
     assert_eq!(loaded.origins["rest.listen"].source, Source::Flag("--rest".to_owned()));
@@ -134,7 +134,7 @@ fn what_is_shown_marks_what_a_running_node_takes_over_and_is_a_file_itself() {
     let text = show(&loaded);
     let place = written.path().display();
     for line in [
-        "max_connections = 8192  # reload".to_owned(),
+        "max_connections = \"\"  # reload".to_owned(),
         format!("max_in_flight = 5  # {place} line 2; reload"),
         format!("cluster_name = \"shop\"  # {place} line 4"),
         "profile = \"default\"".to_owned(),

@@ -9,6 +9,7 @@ use hub_api::auth::KeySet;
 use hub_core::error::{chain, code};
 use hub_core::history::{DEFAULT_KEY_RETENTION, HistoryLimit};
 use hub_core::parse::{self, MIN_KEY_BYTES};
+use hub_core::registry::DeliverySettings;
 use hub_outbound::Proxies;
 use hub_storage::postgres::DatabaseUrl;
 use hub_storage::redis::Endpoint;
@@ -155,7 +156,9 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     validator.duration("raft.remove_dead_after", config.raft.remove_dead_after, Duration::ZERO, 365 * DAY);
     validator.count("rest.extra_port", config.rest.extra_port.into(), 0, 65_534);
     validator.count("raft.expect", config.raft.expect.into(), 0, 1_000);
-    validator.count("rest.max_connections", wide(config.rest.max_connections), 1, 1_000_000);
+    if let Some(count) = config.rest.max_connections {
+        validator.count("rest.max_connections", wide(count), 1, 1_000_000);
+    }
     validator.count("rest.max_in_flight", wide(config.rest.max_in_flight), 1, 1_000_000);
     validator.count("messages.max_content_bytes", config.messages.max_content_bytes.0, 1, MAX_CONTENT_BYTES);
     validator.duration("messages.max_age", config.messages.max_age, 60 * second, 365 * DAY);
@@ -171,7 +174,18 @@ fn check_ranges(config: &Config, validator: &mut Validator<'_>) {
     validator.duration("messages.backlog_age", config.messages.backlog_age, Duration::ZERO, 365 * DAY);
     validator.count("messages.min_free_percent", config.messages.min_free_percent.into(), 0, 99);
     validator.count("delivery.max_retries", config.delivery.max_retries.into(), 0, 100);
-    validator.count("delivery.slots", config.delivery.slots.into(), 4, 100_000);
+    if let Some(count) = config.delivery.slots {
+        validator.count("delivery.slots", count.into(), 4, 100_000);
+    }
+    validator.count("delivery.max_bytes", config.delivery.max_bytes.0, 4 << 20, 1 << 40);
+    if let Some(count) = config.delivery.default_max_concurrency {
+        validator.count(
+            "delivery.default_max_concurrency",
+            count.into(),
+            1,
+            DeliverySettings::MAX_CONCURRENCY.into(),
+        );
+    }
     validator.count("delivery.health_checks", wide(config.delivery.health_checks), 1, 10_000);
     validator.duration("delivery.connect_timeout", config.delivery.connect_timeout, second / 10, 60 * second);
     validator.duration("breakers.timeout", config.breakers.timeout, second, 3600 * second);

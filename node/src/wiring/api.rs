@@ -23,6 +23,7 @@ use super::delivery::HealthPorts;
 use crate::config::Config;
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
+use crate::open_files::ConnectionLimits;
 
 const SERVER_TASK: TaskKind =
     TaskKind { name: "rest", stage: Stage::Serve, on_error: OnError::StopNode, on_cancel: OnCancel::Finish };
@@ -148,6 +149,8 @@ fn options(config: &Config) -> Options {
         deadline: config.rest.request_timeout,
         body_timeout: config.rest.body_timeout,
         max_in_flight: config.rest.max_in_flight,
+        default_max_concurrency: config.delivery.default_max_concurrency,
+        delivery_slots: ConnectionLimits::of(config).slots,
         open_metrics: config.rest.open_metrics,
         open_docs: config.rest.open_docs,
         pages: config.ui.enabled,
@@ -159,7 +162,7 @@ fn options(config: &Config) -> Options {
 
 fn server_options(context: &NodeContext) -> ServerOptions {
     ServerOptions {
-        max_connections: context.settings.select(|config| config.rest.max_connections),
+        max_connections: context.settings.select(|config| ConnectionLimits::of(config).callers),
         header_timeout: context.settings.select(|config| config.rest.header_timeout),
         drain_limit: context.settings.select(|config| config.node.drain_limit),
         tls: Arc::clone(&context.tls.rest),

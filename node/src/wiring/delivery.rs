@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
+use crate::open_files::ConnectionLimits;
 use crate::outbound;
 
 const fn task(name: &'static str) -> TaskKind {
@@ -61,7 +62,10 @@ pub(crate) fn handle(
 ) -> delivery::Handle {
     let handle = delivery::Options::default().handle(state, context.dyn_clock(), breakers);
     let slots = handle.clone();
-    context.settings.subscribe(|config| config.delivery.slots, move |count| slots.resize(*count));
+    context.settings.subscribe(
+        |config| (ConnectionLimits::of(config).slots, config.delivery.max_bytes.0),
+        move |(count, bytes)| slots.resize(*count, *bytes),
+    );
     handle
 }
 

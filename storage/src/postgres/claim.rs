@@ -1,6 +1,6 @@
 //! Claims due messages, and ends claims whose leases have expired.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,6 @@ use hub_core::port::{Claimed, FreeSlots, StoreError};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
-use uuid::Uuid;
 
 use super::error::{PgError, with_deadline};
 use super::inner::Inner;
@@ -21,6 +20,7 @@ use super::signals::UnusedClaim;
 use super::tables::messages;
 use super::{clock_offset, row, saga_fence};
 use crate::freeze::FreezeDetector;
+use crate::rabbitmq::RowClaimRequest;
 
 pub(super) static CLAIM: LazyLock<String> =
     LazyLock::new(|| format!(include_str!("sql/claim.sql"), claimed_columns = claimed_columns()));
@@ -170,22 +170,25 @@ async fn extend_leases_once(inner: &Inner, deadline: Instant) -> Result<(), PgEr
     Ok(())
 }
 
-/// Claims those of these messages that are due and unclaimed, each for its lease.
+/// Claims those of these messages that are due and unclaimed, until they have reached `total_bytes`.
 pub(super) async fn claim_by_id(
     inner: &Inner,
     owner: NodeId,
-    ids: Vec<Uuid>,
-    leases: &[Duration],
+    requests: &[RowClaimRequest],
+    total_bytes: u64,
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
+    let leases: Vec<Duration> = requests.iter().map(|one| one.lease).collect();
     let shard = inner.shards.acquire();
     let query = sqlx::query(CLAIM_BY_ID.as_str())
-        .bind(ids)
+        .bind(requests.iter().map(|one| one.id.0).collect::<Vec<_>>())
         .bind(leases.iter().copied().map(row::millis).collect::<Vec<_>>())
         .bind(owner.0.cast_signed())
-        .bind(shard.number);
+        .bind(shard.number)
+        .bind(requests.iter().map(|one| byte_limit(one.max_bytes)).collect::<Vec<_>>())
+        .bind(byte_limit(total_bytes));
 
-    let claimed = grant(inner, deadline, query, leases).await?;
+    let claimed = grant(inner, deadline, query, &leases).await?;
     inner.shards.release(shard);
     Ok(claimed)
 }
@@ -199,14 +202,11 @@ pub(super) async fn claim(
     deadline: Instant,
 ) -> Result<Vec<Claimed>, StoreError> {
     expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
-    let mut merged: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
-    for want in wants {
-        let entry = merged.entry(want.target).or_insert((0, want.lease));
-        entry.0 = entry.0.saturating_add(want.count);
-    }
-    let targets: Vec<&str> = merged.keys().map(ServiceName::as_str).collect();
-    let counts: Vec<i64> = merged.values().map(|(count, _)| i64::from(*count)).collect();
-    let leases: Vec<Duration> = merged.values().map(|(_, lease)| *lease).collect();
+
+    let wants = FreeSlots::merge(&wants);
+    let targets: Vec<&str> = wants.iter().map(|want| want.target.as_str()).collect();
+    let counts: Vec<i64> = wants.iter().map(|want| i64::from(want.count)).collect();
+    let leases: Vec<Duration> = wants.iter().map(|want| want.lease).collect();
     let millis: Vec<i64> = leases.iter().copied().map(row::millis).collect();
     let shard = inner.shards.acquire();
     let query = sqlx::query(CLAIM.as_str())
@@ -216,10 +216,17 @@ pub(super) async fn claim(
         .bind(owner.0.cast_signed())
         .bind(shard.number)
         .bind(row::millis(AGING_INTERVAL))
-        .bind(i64::try_from(max_bytes).unwrap_or(i64::MAX));
+        .bind(byte_limit(max_bytes))
+        .bind(wants.iter().map(|want| byte_limit(want.max_bytes)).collect::<Vec<_>>())
+        .bind(byte_limit(FreeSlots::total_bytes(&wants)));
+
     let claimed = grant(inner, deadline, query, &leases).await?;
     inner.shards.release(shard);
     Ok(claimed)
+}
+
+fn byte_limit(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 /// Finds the newest due message of a target that has not failed yet.

@@ -18,6 +18,7 @@ use super::store::Store;
 use super::tables::array;
 use super::text::Charset;
 use super::{blocked_keys, claim, commands, key_locks, list, record, row, settle};
+use crate::rabbitmq::RowClaimRequest;
 
 pub(super) const ACK: &str = include_str!("sql/ack.sql");
 
@@ -36,7 +37,7 @@ impl ConsumerQueue for Store {
         claim::claim(
             self.inner(),
             NodeId::CONSUMER,
-            vec![FreeSlots { target, count, lease }],
+            vec![FreeSlots::new(target, count, lease)],
             max_bytes,
             deadline,
         )
@@ -63,8 +64,13 @@ impl ConsumerQueue for Store {
             return Ok(Vec::new());
         }
 
-        let ids = rows.iter().map(row::scalar).collect::<Result<_, _>>()?;
-        claim::claim_by_id(inner, NodeId::CONSUMER, ids, &vec![take.lease; rows.len()], deadline).await
+        let ids: Vec<MessageId> =
+            rows.iter().map(|row| row::message_id(row, "id")).collect::<Result<_, _>>()?;
+        let requests: Vec<_> = ids
+            .into_iter()
+            .map(|id| RowClaimRequest { id, lease: take.lease, max_bytes: take.max_bytes })
+            .collect();
+        claim::claim_by_id(inner, NodeId::CONSUMER, &requests, take.max_bytes, deadline).await
     }
 
     async fn ack(&self, acks: Vec<Ack>, deadline: Instant) -> Result<Vec<AckOutcome>, StoreError> {

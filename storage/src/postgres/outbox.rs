@@ -1,6 +1,6 @@
 //! What the broker needs from the rows: which messages to publish, and claims on consumed ones.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::id::{MessageId, ServiceName};
@@ -123,12 +123,11 @@ impl OutboxStore for Store {
     async fn claim_by_id(
         &self,
         requests: Vec<RowClaimRequest>,
+        total_bytes: u64,
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError> {
         let inner = self.inner();
         claim::expire_leases(inner, deadline).await.map_err(PgError::into_read_error)?;
-        let ids: Vec<Uuid> = requests.iter().map(|one| one.id.0).collect();
-        let leases: Vec<Duration> = requests.iter().map(|one| one.lease).collect();
-        claim::claim_by_id(inner, inner.ports.node, ids, &leases, deadline).await
+        claim::claim_by_id(inner, inner.ports.node, &requests, total_bytes, deadline).await
     }
 }

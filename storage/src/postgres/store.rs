@@ -248,7 +248,8 @@ impl DeliveryQueue for Store {
         let found =
             claim::newest_untried(&self.inner, target, deadline).await.map_err(PgError::into_read_error)?;
         let Some(id) = found else { return Ok(None) };
-        Ok(self.claim_by_id(vec![RowClaimRequest { id, lease }], deadline).await?.pop())
+        let request = RowClaimRequest { id, lease, max_bytes: u64::MAX };
+        Ok(self.claim_by_id(vec![request], u64::MAX, deadline).await?.pop())
     }
 
     async fn settle(&self, settlements: Vec<Settlement>, deadline: Instant) -> Result<Vec<bool>, StoreError> {

@@ -31,8 +31,8 @@ pub struct Options {
     pub window: u32,
     /// Maximum number of dead letters in one dead-letter queue; the oldest are dropped first. Default 10,000.
     pub max_dead_letters: u32,
-    /// Minimum prefetch of a target on this node, 1 to 200; default 10. The node prefetches twice the number of concurrent
-    /// deliveries if that is more, up to 200.
+    /// Minimum prefetch of a target on this node; default 10. The node prefetches twice the number of concurrent
+    /// deliveries if that is more.
     pub min_prefetch: u16,
     /// Prefetched messages that this node cannot use, because their target is paused or the node is busy, are returned after
     /// this time. Default 15 s.

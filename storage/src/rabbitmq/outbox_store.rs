@@ -34,6 +34,8 @@ pub struct RowClaimRequest {
     pub id: MessageId,
     /// The duration of the claim.
     pub lease: Duration,
+    /// The row is left if the earlier claims for its target have reached this size.
+    pub max_bytes: u64,
 }
 
 /// Access to the rows. Each call is one durable step, so its result may be acted on.
@@ -55,9 +57,11 @@ pub trait OutboxStore: Send + Sync + 'static {
     async fn park(&self, ids: Vec<MessageId>) -> Result<(), StoreError>;
 
     /// Claims those rows that are due and unclaimed, all in one durable step.
+    /// Leaves the rest once the claims have reached `total_bytes`.
     async fn claim_by_id(
         &self,
         requests: Vec<RowClaimRequest>,
+        total_bytes: u64,
         deadline: Instant,
     ) -> Result<Vec<Claimed>, StoreError>;
 }

@@ -16,7 +16,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Maximum number of unacknowledged envelopes of one target's consumer on one node.
-pub(super) const MAX_PREFETCH: u16 = 200;
+pub(super) const MAX_PREFETCH: u16 = 16_384;
+/// Each change of the prefetch replaces the consumer. So above this, it is a power of two.
+const EXACT_PREFETCH: u16 = 200;
 
 /// Identifies one delivery by the broker: its number on one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,7 +150,12 @@ impl PrefetchBuffers {
         // Twice as many as can be in progress, so that none has to wait for a round trip to the broker.
         let desired = count.saturating_add(buffer.claimed).saturating_mul(2);
         let desired = u16::try_from(desired).unwrap_or(u16::MAX).clamp(self.min_prefetch, MAX_PREFETCH);
-        if buffer.desired_prefetch.is_none_or(|old| old < desired) {
+        let desired = if desired > EXACT_PREFETCH { desired.next_power_of_two() } else { desired };
+        // A node whose limit has fallen must not keep thousands of messages from the others.
+        if buffer
+            .desired_prefetch
+            .is_none_or(|old| old < desired || old / 8 >= desired.max(EXACT_PREFETCH / 2))
+        {
             buffer.desired_prefetch = Some(desired);
             changed.insert(target.clone());
             self.demand_changed.notify_one();
@@ -287,7 +294,8 @@ impl PrefetchBuffers {
     pub(super) fn max_batch_size(&self, target: &ServiceName) -> usize {
         let state = self.state.lock();
         let buffer = state.buffers.get(target);
-        let share = buffer.map_or(0, |buffer| usize::from(buffer.desired_prefetch.unwrap_or(0) / 4));
+        let share = buffer
+            .map_or(0, |buffer| usize::from(buffer.desired_prefetch.unwrap_or(0).min(EXACT_PREFETCH) / 4));
         share.saturating_sub(buffer.map_or(0, |buffer| buffer.waiting.len())).max(1)
     }
 
@@ -377,6 +385,10 @@ mod tests {
         assert!(buffers.take(&target, 3, now).is_empty());
         assert!(buffers.take_demand_changes().is_empty());
         buffers.take(&target, 1_000, now);
+        assert_eq!(buffers.take_demand_changes(), [(target.clone(), Some(2_048))]);
+        buffers.take(&target, 10, now);
+        assert_eq!(buffers.take_demand_changes(), [(target.clone(), Some(20))], "after the limit has fallen");
+        buffers.take(&target, 10_000, now);
         assert_eq!(buffers.take_demand_changes(), [(target.clone(), Some(MAX_PREFETCH))]);
         buffers.next_epoch();
         assert_eq!(buffers.take_demand_changes(), [(target, Some(MAX_PREFETCH))], "after a new connection");

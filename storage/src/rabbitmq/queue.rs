@@ -53,7 +53,7 @@ impl Queue {
         Arc::clone(&self.shared)
     }
 
-    fn take(&self, wants: Vec<FreeSlots>) -> (Vec<RowClaimRequest>, HashMap<MessageId, TakenMessage>) {
+    fn take(&self, wants: &[FreeSlots]) -> (Vec<RowClaimRequest>, HashMap<MessageId, TakenMessage>) {
         let now = self.shared.now();
         let mut wanted = Vec::new();
         let mut taken = HashMap::new();
@@ -63,7 +63,7 @@ impl Queue {
                 self.shared.refill.notify_one();
             }
             for (key, tag) in found {
-                wanted.push(RowClaimRequest { id: key.id, lease: want.lease });
+                wanted.push(RowClaimRequest { id: key.id, lease: want.lease, max_bytes: want.max_bytes });
                 taken.insert(key.id, TakenMessage { target: want.target.clone(), tag, key });
             }
         }
@@ -89,11 +89,11 @@ impl DeliveryQueue for Queue {
     /// Claims messages that this node has already received, without waiting for more. Those that are not due, already claimed
     /// or ended are acknowledged and dropped.
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        let (wanted, mut taken) = self.take(wants);
+        let (wanted, mut taken) = self.take(&wants);
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        let claimed = match self.rows.claim_by_id(wanted, deadline).await {
+        let claimed = match self.rows.claim_by_id(wanted, FreeSlots::total_bytes(&wants), deadline).await {
             Ok(claimed) => claimed,
             Err(error) => {
                 self.put_back(taken);
@@ -107,7 +107,11 @@ impl DeliveryQueue for Queue {
                 shared.acknowledge(old);
             }
         }
-        for (_, TakenMessage { target, tag, .. }) in taken {
+
+        let truncated = FreeSlots::truncated(&wants, &claimed);
+        let (left, stale) = taken.into_iter().partition(|(_, one)| truncated.contains(&one.target));
+        self.put_back(left);
+        for (_, TakenMessage { target, tag, .. }) in stale {
             shared.metrics.stale.inc();
             shared.acknowledge([tag]);
             if shared.buffers.waiting(&target) > 0 {

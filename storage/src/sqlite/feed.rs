@@ -299,7 +299,8 @@ impl Feed {
             return;
         }
         // Only the state machine knows whether a message is the head of its key.
-        let lease = message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target));
+        let lease =
+            message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target, message.bytes()));
         let Some(lease) = lease.flatten() else {
             item.virtual_time = self.fair_queue.assign_virtual_time(message, now);
             return;

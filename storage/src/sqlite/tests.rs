@@ -291,7 +291,7 @@ async fn a_claim_ends_only_so_many_that_are_past_their_end() {
     while !matches!(feed.next().await, QueueSignal::Due(_)) {}
     let mut depths = Vec::new();
     for index in OLD + 2..OLD + 5 {
-        let want = FreeSlots { target: target.clone(), count: 1, lease: Duration::from_secs(20) };
+        let want = FreeSlots::new(target.clone(), 1, Duration::from_secs(20));
         let command = Command::Claim(ClaimDue {
             owner: NodeId(1),
             term: 1,

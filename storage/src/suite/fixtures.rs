@@ -160,7 +160,7 @@ impl TestSlots {
 }
 
 impl DeliverySlots for TestSlots {
-    fn try_reserve(&self, target: &ServiceName) -> Option<Duration> {
+    fn try_reserve(&self, target: &ServiceName, _bytes: u64) -> Option<Duration> {
         let mut free = self.free.lock();
         let count = free.get_mut(target).filter(|count| **count > 0)?;
         *count -= 1;
@@ -246,7 +246,7 @@ impl Harness {
     }
 
     pub(super) async fn claim(&self, target: &str, count: u32) -> Result<Vec<Claimed>, Failure> {
-        let want = FreeSlots { target: service(target)?, count, lease: LEASE };
+        let want = FreeSlots::new(service(target)?, count, LEASE);
         Ok(self.queue.claim(vec![want], self.deadline()).await?)
     }
 

@@ -9,7 +9,9 @@ use hub_core::delivery::{
 };
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Status, Summary};
-use hub_core::port::{AckOutcome, CancelOutcome, Claimed, Clock, Consistency, StoreListener, Take};
+use hub_core::port::{
+    AckOutcome, CancelOutcome, Claimed, Clock, Consistency, FreeSlots, StoreListener, Take,
+};
 use parking_lot::Mutex;
 
 use super::fixtures::{LEASE, message_id, service};
@@ -124,6 +126,31 @@ pub(super) async fn a_taken_message_is_leased_to_one_consumer_until_its_ack(harn
         (0, 0, 0, 1),
         "counters"
     );
+    Ok(())
+}
+
+pub(super) async fn a_claim_stops_at_the_bytes_of_each_target_and_at_their_sum(
+    harness: &Harness,
+) -> CaseResult {
+    let zoo = harness.send(1..6, "zoo").await?;
+    let ant = harness.send(6..9, "ant").await?;
+    let size = harness.message(1, "sender", "zoo")?.bytes();
+    let (mut zoo, mut ant) = (zoo.into_iter(), ant.into_iter());
+
+    // For each target: its limit, and how many messages it gets.
+    for [(zoo_bytes, zoo_count), (ant_bytes, ant_count)] in
+        [[(1, 1), (1, 0)], [(size + 1, 2), (size, 1)], [(size, 1), (9 * size, 2)]]
+    {
+        let wants = vec![
+            FreeSlots { target: service("zoo")?, count: 10, lease: LEASE, max_bytes: zoo_bytes },
+            FreeSlots { target: service("ant")?, count: 10, lease: LEASE, max_bytes: ant_bytes },
+        ];
+        let claimed = harness.queue.claim(wants, harness.deadline()).await?;
+
+        let claimed: Vec<_> = claimed.iter().map(|one| one.message.id).collect();
+        let expected: Vec<_> = zoo.by_ref().take(zoo_count).chain(ant.by_ref().take(ant_count)).collect();
+        ensure_eq!(claimed, expected, "claimed");
+    }
     Ok(())
 }
 

@@ -34,15 +34,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use archive::ended_transaction;
+pub use every_field::{check_every_field, full_message};
+pub use fixtures::{ManualClock, RealClock, SequentialIds, TestSlots, plain_message};
 use hub_core::port::{
     AuditLog, BackfillStore, BacklogLimits, ConsumerQueue, DeliveryQueue, MessageStore, StoreError,
     TransactionStore,
 };
 use hub_core::time::Timestamp;
-
-pub use archive::ended_transaction;
-pub use every_field::{check_every_field, full_message};
-pub use fixtures::{ManualClock, RealClock, SequentialIds, TestSlots, plain_message};
 pub use local::{LocalReplicator, store_ports};
 pub use postgres_clock::{INSTALL_MANUAL_CLOCK, database_clock_hook, make_partitions};
 
@@ -175,6 +174,7 @@ pub fn cases() -> Vec<Case> {
         settle::counts,
         leases::a_taken_message_is_leased_to_one_consumer_until_its_ack,
         leases::a_take_stops_at_its_byte_limit_but_gets_at_least_one_message,
+        leases::a_claim_stops_at_the_bytes_of_each_target_and_at_their_sum,
         leases::an_expired_lease_counts_as_a_retry_and_its_ack_still_counts,
         leases::an_ack_needs_an_open_message_that_was_handed_out,
         leases::a_deferral_passes_the_claim_to_the_consumer,

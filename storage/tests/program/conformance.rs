@@ -73,7 +73,7 @@ async fn before_the_upgrade_is_finished_sqlite_claims_no_untried_message_and_giv
         harness.store.accept(vec![message], AcceptMode::Each, deadline).await?;
         assert_eq!(harness.queue.claim_untried(&target, lease, deadline).await?, None);
 
-        let want = || vec![FreeSlots { target: target.clone(), count: 1, lease }];
+        let want = || vec![FreeSlots::new(target.clone(), 1, lease)];
         let claim = harness.queue.claim(want(), deadline).await?.remove(0).claim;
         let outcome = SettleOutcome::RetryAt { at: now.plus(lease), counted: true };
         harness

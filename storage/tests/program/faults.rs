@@ -223,7 +223,7 @@ impl Harness {
     }
 
     async fn claim(&self) -> Result<Vec<hub_core::port::Claimed>, StoreError> {
-        let want = FreeSlots { target: target(), count: 10, lease: LEASE };
+        let want = FreeSlots::new(target(), 10, LEASE);
         self.store.claim(vec![want], self.deadline()).await
     }
 

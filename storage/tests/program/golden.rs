@@ -184,11 +184,13 @@ fn commands() -> Vec<(&'static str, Command)> {
     let items = vec![Item { claim: Some(claim(1)), ..message().into() }, Item::from(minimal_message())];
     let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: Some(Duration::from_secs(9)) };
     let insert = Insert::new(items, true, limits);
-    let want = FreeSlots { target: "world".parse().unwrap(), count: 50, lease: Duration::from_secs(20) };
+    let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
     let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
     let claim_one = ClaimOne { owner: NodeId(300), term: 7, message: id(1), lease: want.lease };
     let claim =
         ClaimDue { owner: NodeId(300), term: 7, free_slots: vec![want], aging_interval: Duration::ZERO };
+    let mut limited = ClaimDue { aging_interval: Duration::from_secs(600), ..claim.clone() };
+    limited.free_slots[0].max_bytes = 4 << 20;
     let sweep = Sweep {
         marks_unreleased: false,
         limit: 1_000,
@@ -216,6 +218,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::ClaimNext(ClaimDue { aging_interval: Duration::from_secs(600), ..claim.clone() }),
         ),
         ("claim_v2", Command::Claim(ClaimDue { aging_interval: Duration::from_secs(600), ..claim })),
+        ("claim_v3", Command::Claim(limited.clone())),
+        ("claim_next_v2", Command::ClaimNext(limited)),
         ("settle", Command::Settle(settlements())),
         ("sweep", Command::Sweep(sweep)),
         ("audit", Command::Audit(audits())),

@@ -278,8 +278,7 @@ async fn check_database(folder: &Path) {
     assert_eq!(machine.applied(), mark());
     assert_eq!(rows(folder, &TABLES).await, golden("rows_3.sql"), "brought up to date");
     // Keys, delivery rows and ended ones are all believed, checksums included.
-    let want =
-        FreeSlots { target: "world.state-1".parse().unwrap(), count: 9, lease: Duration::from_secs(20) };
+    let want = FreeSlots::new("world.state-1".parse().unwrap(), 9, Duration::from_secs(20));
     let other = IdempotencyKey { fingerprint: Fingerprint([8; 16]), ..message(2).idempotency.unwrap() };
     let reused = NewMessage { idempotency: Some(other), ..message(8) };
     let next = vec![

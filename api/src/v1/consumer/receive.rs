@@ -69,7 +69,8 @@ pub(super) async fn receive(
     let count = max.unwrap_or(1);
     let lease = Duration::from_secs(lease_seconds.unwrap_or(DEFAULT_LEASE_SECONDS).into());
     let timeout = hub.options.get().deadline;
-    let receive = Receive { target, count, lease, timeout, wait: Box::pin(long_poll.over()) };
+    let is_long_poll = wait_seconds > Some(0);
+    let receive = Receive { target, count, lease, timeout, is_long_poll, wait: Box::pin(long_poll.over()) };
     let leased = hub.consumers.receive(receive).await.map_err(receive_problem)?;
 
     let received = leased.iter().map(|one| (one.message.id, &one.message.target));

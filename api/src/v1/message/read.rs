@@ -30,6 +30,7 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
+use crate::v1::stats::{LimitedBy, read_bottlenecks};
 
 /// How long a message in a final state stays in the shared cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);
@@ -174,7 +175,14 @@ pub(crate) async fn show(
     let state = hub.view.current();
     let now = hub.clock.now();
     let held_by = if record.status == Status::Held { held_by(hub, &record, &state).await? } else { None };
-    let waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
+    let mut waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
+    if let Some(wait) = waiting_for.as_mut().filter(|wait| wait.reason == "turn")
+        && let Some(limit) = limited_by(hub, &record, &state).await
+    {
+        wait.explanation = format!("it is due, but {}", limit.explanation);
+        wait.action = Some(limit.action);
+    }
+
     clear_overdue_attempt_time(&mut record, &state, now);
     message_response(caller, &state, &record, held_back_by, waiting_for, consistency)
 }
@@ -243,14 +251,29 @@ async fn held_back_by(hub: &Hub, record: &mut Record) -> Option<&'static str> {
     if apply_breaker_delay(hub, record) {
         return Some("circuit_breaker");
     }
-    // Ask the other nodes only about messages that should have been sent by now.
-    let due = record.retry_at.or(record.deliver_at).unwrap_or(record.message.created_at);
-    if !waits || due.plus(OVERDUE_AFTER) > hub.clock.now() {
+    if !waits || !is_overdue(hub, record) {
         return None;
     }
     let rest = ejected_instances(hub, &record.message.target).await.whole?;
     delay_until(record, rest.until);
     Some(rest.cause.as_str())
+}
+
+/// Whether the message should have been sent by now. Only then are the other nodes asked about it.
+fn is_overdue(hub: &Hub, record: &Record) -> bool {
+    let due = record.retry_at.or(record.deliver_at).unwrap_or(record.message.created_at);
+    due.plus(OVERDUE_AFTER) <= hub.clock.now()
+}
+
+/// The limit that a due message waits for, if it is known.
+async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Option<LimitedBy> {
+    let target = &record.message.target;
+    let bottleneck = if is_overdue(hub, record) {
+        read_bottlenecks(hub).await.get(target).copied()
+    } else {
+        hub.stats.bottleneck(target)
+    };
+    Some(LimitedBy::new(bottleneck?, state.services.get(target)?, state))
 }
 
 /// Caches a final message, since clients often ask for it again. It is not cached for longer than the store keeps it.

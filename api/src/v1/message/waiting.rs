@@ -371,10 +371,7 @@ fn scheduled(
         .action(reset),
         (None, Some(planned)) => own_schedule(record, planned),
         (None, None) => {
-            let explanation = format!(
-                "it is due, and waits for a delivery slot: other messages for {name} are ahead of it, or the node has none free \
-                 (`delivery.slots`)"
-            );
+            let explanation = format!("it is due, and waits for its turn among the messages for {name}");
             WaitingFor::new("turn", explanation).action(command::services_backlog(name))
         }
     }

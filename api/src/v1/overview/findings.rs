@@ -12,6 +12,7 @@ use hub_core::message::{self, BlockedKeyCount};
 use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
 use hub_core::schedule::Run;
+use hub_core::stats::Bottlenecks;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{self, TransactionId};
 use hub_types::command;
@@ -21,7 +22,7 @@ use utoipa::ToSchema;
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
-use crate::v1::stats::Polls;
+use crate::v1::stats::{LimitedBy, Polls};
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
@@ -137,8 +138,10 @@ pub(super) struct Inputs<'a> {
     pub(super) backlogs: &'a BTreeMap<ServiceName, Backlog>,
     /// How long the first deliverable message of each service has been waiting.
     pub(super) waits: &'a BTreeMap<ServiceName, Duration>,
-    /// The last polls of consumers; see [`needs_polls`].
+    /// The last polls of consumers; see [`has_slow_service`].
     pub(super) polls: &'a Polls,
+    /// What limits each service that the hub pushes to; likewise.
+    pub(super) bottlenecks: &'a Bottlenecks,
     /// The nodes and groups.
     pub(super) cluster: &'a ClusterStatus,
     /// Whether the cluster cannot lose another node, although `cluster` still shows all of them as live.
@@ -169,11 +172,14 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
     found
 }
 
-/// Whether a finding depends on the polls of consumers, for which all nodes have to be asked.
-pub(super) fn needs_polls(state: &State, waits: &BTreeMap<ServiceName, Duration>) -> bool {
+/// Whether messages have waited long for a service in this mode. Only then are all nodes asked for the cause.
+pub(super) fn has_slow_service(
+    mode: DeliveryMode,
+    state: &State,
+    waits: &BTreeMap<ServiceName, Duration>,
+) -> bool {
     let slow = waits.iter().filter(|(_, wait)| **wait >= SLOW_THRESHOLD);
-    slow.filter_map(|(name, _)| state.services.get(name))
-        .any(|service| service.delivery.mode == DeliveryMode::Pull)
+    slow.filter_map(|(name, _)| state.services.get(name)).any(|service| service.delivery.mode == mode)
 }
 
 /// Puts the worst first.
@@ -425,8 +431,13 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
 /// The first due message has waited for long, although nothing holds deliveries back.
 fn backlog_finding(inputs: &Inputs<'_>, service: &Service, backlog: &Backlog, wait: Duration) -> Finding {
     let name = &service.name;
-    let unpolled_since = inputs.polls.unpolled_since(service, backlog, wait);
+    if let Some(bottleneck) = inputs.bottlenecks.get(name) {
+        let LimitedBy { explanation, action, .. } = LimitedBy::new(*bottleneck, service, inputs.state);
+        let finding = Finding::new("backlog", Severity::Warning, explanation, &action);
+        return finding.service(name, backlog.depth, Some(inputs.now.minus(wait)));
+    }
 
+    let unpolled_since = inputs.polls.unpolled_since(service, backlog, wait);
     let explanation = match service.delivery.mode {
         DeliveryMode::Pull if unpolled_since.is_some() => {
             format!("{name} has no consumer: nobody has polled for its messages")
@@ -435,7 +446,8 @@ fn backlog_finding(inputs: &Inputs<'_>, service: &Service, backlog: &Backlog, wa
         DeliveryMode::Pull if backlog.in_flight == 0 && !inputs.polls.is_polled(name) => {
             format!("the messages of {name} wait for a consumer")
         }
-        DeliveryMode::Pull | DeliveryMode::Push => format!("{name} does not keep up with its messages"),
+        DeliveryMode::Pull => format!("{name} does not keep up with its messages"),
+        DeliveryMode::Push => format!("the messages of {name} arrive faster than they are delivered"),
         DeliveryMode::Topic => {
             format!("publications of {name} wait for the hub to copy them to its subscribers")
         }
@@ -586,6 +598,7 @@ mod tests {
             backlogs: &BTreeMap::from([("stock".parse().unwrap(), backlog)]),
             waits: &BTreeMap::new(),
             polls: &Polls::default(),
+            bottlenecks: &Bottlenecks::new(),
             cluster,
             is_fragile,
             readiness: &Readiness::default(),
@@ -622,6 +635,7 @@ mod tests {
             backlogs: &BTreeMap::new(),
             waits: &BTreeMap::new(),
             polls: &Polls::default(),
+            bottlenecks: &Bottlenecks::new(),
             cluster: &cluster(&[1]),
             is_fragile: false,
             readiness: &Readiness::default(),

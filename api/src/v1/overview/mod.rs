@@ -17,6 +17,7 @@ use hub_core::delivery::status_error_message;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
+use hub_core::registry::DeliveryMode;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -24,11 +25,11 @@ use utoipa_axum::routes;
 
 pub(super) use self::findings::Severity;
 use self::findings::{
-    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, needs_polls,
+    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, has_slow_service, is_fully_redundant,
     retries_finding, sort,
 };
 use super::control::read;
-use super::stats::Polls;
+use super::stats::{Polls, read_bottlenecks};
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -111,13 +112,16 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
     let (backlogs, waits) = stored.unwrap_or_default();
     let cluster = hub.cluster.status();
-    let polls = if needs_polls(&control.state, &waits) { Polls::read(&hub).await } else { Polls::default() };
+    let is_slow = |mode| has_slow_service(mode, &control.state, &waits);
+    let bottlenecks = if is_slow(DeliveryMode::Push) { read_bottlenecks(&hub).await } else { Arc::default() };
+    let polls = if is_slow(DeliveryMode::Pull) { Polls::read(&hub).await } else { Polls::default() };
 
     let mut findings = find(&Inputs {
         state: &control.state,
         backlogs: &backlogs,
         waits: &waits,
         polls: &polls,
+        bottlenecks: &bottlenecks,
         cluster: &cluster,
         is_fragile: is_fragile(&hub, &cluster).await,
         readiness: &readiness,

@@ -20,9 +20,10 @@ use hub_types::service::RegistrationInput;
 use super::command::ServiceRequest;
 use super::headers;
 use super::heartbeat::count_as_heartbeat;
-use super::parse::{self, ParsedRegistration};
+use super::parse::{self, Defaults, ParsedRegistration};
 use super::secret::generate_secret;
 use super::view::{RegisteredView, ServiceView};
+use super::warnings::warnings;
 use crate::extract::{
     Caller, IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name,
 };
@@ -78,8 +79,11 @@ pub(super) async fn register(
     let expected = if_match(&change.headers)?;
     let only_new = if_none_match_any(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY, false).await?;
-    let breakers = hub.view.current().breaker_defaults;
-    let mut parsed = parse::registration(&body.bytes, generate_secret(&hub), breakers, &hub.urls)?;
+    let defaults = Defaults {
+        breaker: hub.view.current().breaker_defaults,
+        max_concurrency: hub.default_max_concurrency(),
+    };
+    let mut parsed = parse::registration(&body.bytes, generate_secret(&hub), defaults, &hub.urls)?;
     change.caller.require_owner(&parsed.registration.name)?;
     label::authorize(&hub, &change.caller, parsed.registration.label.as_deref(), Scope::ClusterAdmin).await?;
     merge_with_registered(&hub, &mut parsed, expected == Some(IfMatch::Any)).await?;
@@ -118,7 +122,12 @@ pub(super) async fn register(
         count_as_heartbeat(&hub, &name, instances).await;
     }
     let shown = ServiceView::new(&service, &hub.view.current(), &change.caller.0);
-    let view = RegisteredView { service: shown, revision: service.revision, secret };
+    let view = RegisteredView {
+        service: shown,
+        revision: service.revision,
+        secret,
+        warnings: warnings(&hub, &service),
+    };
     let mut response = Json(view).into_response();
     *response.status_mut() = if created { StatusCode::CREATED } else { StatusCode::OK };
     set_change_headers(&hub, &mut response, &service, index);
@@ -137,8 +146,13 @@ async fn preview(
     let state = hub.read_control(true, hub.deadline()).await?;
     let service = state.preview_registration(registration, hub.clock.now())?;
     let shown = ServiceView::new(&service, &state, &change.caller.0);
-    let mut response =
-        Json(RegisteredView { service: shown, revision: service.revision, secret: None }).into_response();
+    let mut response = Json(RegisteredView {
+        service: shown,
+        revision: service.revision,
+        secret: None,
+        warnings: warnings(hub, &service),
+    })
+    .into_response();
     set_change_headers(hub, &mut response, &service, state.revision);
     Ok(response)
 }

@@ -103,7 +103,7 @@ fn delivery(reader: &mut Reader<'_, '_, '_>) -> DeliveryInput {
         ordering: reader.parsed("ordering"),
         path: reader.string("path"),
         timeout_ms: reader.number("timeout_ms", 100, MAX_ATTEMPT_TIMEOUT_MS),
-        max_concurrency: reader.number("max_concurrency", 1, 200),
+        max_concurrency: reader.number("max_concurrency", 1, DeliverySettings::MAX_CONCURRENCY),
         headers: reader.pairs("headers").map(Headers),
         max_age_s: reader.number("max_age_s", 1, 31_536_000),
         rate_per_second: reader.number("rate_per_second", 1, DeliverySettings::MAX_PER_SECOND),

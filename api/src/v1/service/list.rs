@@ -84,7 +84,8 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let show = |service: &Service, state: &control::State| ServiceView::new(service, state, &caller.0);
     let (control_read, items, next_cursor) = page(&hub, &caller, params, show).await?;
-    Ok(control_read.respond(&hub, Json(ServicePage { items, next_cursor })))
+    let page = ServicePage { items, default_max_concurrency: hub.default_max_concurrency(), next_cursor };
+    Ok(control_read.respond(&hub, Json(page)))
 }
 
 /// One page of the registry, and where the next one starts.

@@ -14,12 +14,10 @@ mod parse;
 mod secret;
 mod test_delivery;
 mod view;
+mod warnings;
 mod watch;
 
 use std::sync::Arc;
-
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 pub(super) use health_view::ServiceStatus;
 pub use health_view::{
@@ -27,6 +25,8 @@ pub use health_view::{
 };
 pub(super) use list::Filter as ServiceFilter;
 pub(super) use secret::generate_secret;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 pub use view::{
     BacklogView, DeliveryView, HealthCheckView, InstanceView, RegisteredView, RetryView, Route, RoutesView,
     SecretView, ServicePage, ServiceView, TestView, TransactionsView,

@@ -39,11 +39,18 @@ pub(super) struct ParsedRegistration {
     pub(super) explicit: ExplicitFields,
 }
 
-/// Reads and validates a registration. `breakers` has the defaults for breaker settings that it leaves out.
+/// The defaults that depend on the cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Defaults {
+    pub(super) breaker: breaker::Config,
+    pub(super) max_concurrency: u16,
+}
+
+/// Reads and validates a registration.
 pub(super) fn registration(
     body: &[u8],
     fresh_secret: Arc<str>,
-    breakers: breaker::Config,
+    defaults: Defaults,
     urls: &UrlPolicy,
 ) -> Result<ParsedRegistration, Problem> {
     let ((input, Form { instances_only, is_short }), mut errors) = json::read_fields(body, input::read)?;
@@ -51,7 +58,7 @@ pub(super) fn registration(
         mode: delivery.mode.is_some(),
         ordering: delivery.ordering.is_some(),
     });
-    let Some(registration) = with_defaults(input, fresh_secret, breakers) else {
+    let Some(registration) = with_defaults(input, fresh_secret, defaults) else {
         return Err(Problem::fields(errors));
     };
 
@@ -77,7 +84,7 @@ pub(super) fn registration(
 fn with_defaults(
     input: RegistrationInput,
     fresh_secret: Arc<str>,
-    breakers: breaker::Config,
+    defaults: Defaults,
 ) -> Option<Registration> {
     // Without `..`, so that a new field does not compile until it is used.
     let RegistrationInput {
@@ -108,10 +115,10 @@ fn with_defaults(
         name: name.parse().ok()?,
         version: version.map(Arc::from),
         instances: instances.collect(),
-        delivery: delivery.map(delivery_settings).unwrap_or_default(),
+        delivery: delivery_settings(delivery.unwrap_or_default(), defaults.max_concurrency),
         retry: retry.map(retry_policy).unwrap_or_default(),
         health_check: health_check.map(check_settings).unwrap_or_default(),
-        breaker: breaker.and_then(|settings| circuit_breaker::apply_settings(&settings, breakers)),
+        breaker: breaker.and_then(|settings| circuit_breaker::apply_settings(&settings, defaults.breaker)),
         transactions_path: transactions.and_then(|transactions| transactions.path).map(Arc::from),
         message_types: message_types.into_iter().map(Arc::from).collect(),
         metadata: metadata.map(|json| json.get().into()),
@@ -124,7 +131,7 @@ fn with_defaults(
     })
 }
 
-fn delivery_settings(input: DeliveryInput) -> DeliverySettings {
+fn delivery_settings(input: DeliveryInput, default_max_concurrency: u16) -> DeliverySettings {
     let defaults = DeliverySettings::default();
 
     DeliverySettings {
@@ -146,7 +153,7 @@ fn delivery_settings(input: DeliveryInput) -> DeliverySettings {
         },
         path: input.path.map_or(defaults.path, Arc::from),
         timeout_ms: input.timeout_ms.unwrap_or(defaults.timeout_ms),
-        max_concurrency: input.max_concurrency.unwrap_or(defaults.max_concurrency),
+        max_concurrency: input.max_concurrency.unwrap_or(default_max_concurrency),
         headers: input.headers.map(lowercase_names).unwrap_or_default(),
         max_age_s: input.max_age_s,
         rate_per_second: input.rate_per_second,
@@ -215,7 +222,12 @@ mod tests {
             let body = format!(r#"{{"name": "a", "url": "http://a.test", {more}}}"#);
             let urls: UrlPolicy = Arc::new(|_: &str| Ok(()));
             let secret = format!("whsec_{:032}", 1).into();
-            let read = registration(body.as_bytes(), secret, breaker::Config::default(), &urls);
+            let read = registration(
+                body.as_bytes(),
+                secret,
+                Defaults { breaker: breaker::Config::default(), max_concurrency: 200 },
+                &urls,
+            );
             let problem = read.err().expect(more);
             assert_eq!(problem.code(), code::NOT_BUILT, "{more}");
             let errors = problem.into_fields("").unwrap();

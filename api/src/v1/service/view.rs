@@ -268,6 +268,10 @@ pub struct RegisteredView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")]
     pub secret: Option<Arc<str>>,
+    /// One sentence for each setting that was accepted, but cannot take effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub warnings: Vec<String>,
 }
 
 /// A page of services, sorted by name.
@@ -275,6 +279,9 @@ pub struct RegisteredView {
 pub struct ServicePage {
     /// The services.
     pub items: Vec<ServiceView>,
+    /// The `delivery.max_concurrency` of a registration that names none.
+    #[schema(required = false)]
+    pub default_max_concurrency: u16,
     /// Where the next page starts; null at the end.
     #[schema(required = true)]
     pub next_cursor: Option<String>,

@@ -1,5 +1,6 @@
 //! Traffic statistics: who sends to whom, how much, and how much of it fails.
 
+mod bottlenecks;
 mod flows;
 mod polls;
 mod snapshot;
@@ -15,6 +16,7 @@ use hub_core::stats::{Counts, Range};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(super) use self::bottlenecks::{LimitedBy, read_bottlenecks};
 pub(super) use self::polls::Polls;
 use self::snapshot::Snapshot;
 use self::view::{ServiceStats, ServiceStatsPage, StatsView};

@@ -10,6 +10,7 @@ use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::registry::CheckKind;
 use hub_core::stats::{Counts, FlowCounts, NodeReport, Query, Range, Report, Step};
 
+use super::LimitedBy;
 use super::polls::Polls;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
 use crate::hub::Hub;
@@ -96,6 +97,8 @@ impl Snapshot {
                 seconds: covered.as_secs_f64(),
                 traffic: TrafficStats::new(&step.counts, covered),
                 backlog: step.backlog,
+                in_flight: step.concurrency.map(|sample| sample.in_flight),
+                concurrency_limit: step.concurrency.map(|sample| sample.limit),
             })
         };
         let mut series: Vec<StatsPoint> = self.report.steps.iter().enumerate().filter_map(point).collect();
@@ -141,6 +144,7 @@ impl Snapshot {
             .map_or(EffectiveState::Closed, |breaker| EffectiveState::of(breaker, self.coverage.end));
         let wait = self.backlogs.as_ref().and_then(|(_, waits)| waits.get(name)).copied();
         let severity = self.severity(name, &counts);
+        let bottleneck = self.report.bottlenecks.get(name).filter(|_| wait.is_some());
 
         ServiceStats {
             name: name.clone(),
@@ -153,6 +157,9 @@ impl Snapshot {
             failing: severity.is_some(),
             severity,
             unpolled_since: service.and_then(|service| self.polls.unpolled_since(service, &backlog?, wait?)),
+            limited_by: bottleneck
+                .zip(service)
+                .map(|(limit, service)| LimitedBy::new(*limit, service, &self.state)),
             traffic: self.traffic(&counts.total),
             backlog: backlog.map(|backlog| backlog.depth),
             oldest_due_seconds: wait.map(|wait| wait.as_secs()),

@@ -9,6 +9,7 @@ use hub_types::access::{AccessMode, DenialCount};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::LimitedBy;
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::overview::Severity;
 use crate::v1::service::ServiceStatus;
@@ -110,6 +111,12 @@ pub(super) struct StatsPoint {
     /// Open messages: the largest sample, or the present number in the last step; null without a sample.
     #[schema(required = true)]
     pub backlog: Option<u64>,
+    /// With `service`: its deliveries in flight. The sum of each node's highest sample; a node takes one each second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_flight: Option<u32>,
+    /// The same for its adaptive limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency_limit: Option<u32>,
 }
 
 /// The messages from one sender to one target.
@@ -168,6 +175,9 @@ pub(super) struct ServiceStats {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub unpolled_since: Option<Timestamp>,
+    /// Set if a limit keeps its due messages waiting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limited_by: Option<LimitedBy>,
     /// The whole period.
     pub traffic: TrafficStats,
     /// Its open messages now; null while the store does not answer.

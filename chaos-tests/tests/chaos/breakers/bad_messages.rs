@@ -1,6 +1,5 @@
 //! A service with default settings fails some messages and takes all others.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hub_chaos_tests::receiver::{POISON, Receiver};
@@ -28,7 +27,7 @@ fn bad_messages_do_not_stop_their_service_with_a_broker() -> anyhow::Result<()> 
 
 async fn bad_messages(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     let harness = Harness::start_stable(dir, store).await?;
-    futures::try_join!(one_alone(&harness), many_among_good_ones(&harness, store), many_alone(&harness))?;
+    futures::try_join!(one_alone(&harness), many_among_good_ones(&harness), many_alone(&harness))?;
     Ok(())
 }
 
@@ -72,21 +71,6 @@ impl<'a> Service<'a> {
         self.harness.wait_for_accepted(&self.receiver, &[id]).await
     }
 
-    async fn deliver_good_from_every_node(&self) -> anyhow::Result<()> {
-        let harness = self.harness;
-        let mut nodes = BTreeSet::new();
-        wait::until("every node has delivered", TRANSITION_TIMEOUT, async || {
-            let ids = harness.post_many(harness.nodes(), self.name, 2).await?;
-            harness.wait_for_accepted(&self.receiver, &ids).await?;
-            for id in &ids {
-                let attempts = harness.message(0, id).await?.attempts;
-                nodes.extend(attempts.iter().filter_map(|attempt| attempt["node"].as_u64()));
-            }
-            Ok((nodes.len() == harness.nodes().len()).then_some(()))
-        })
-        .await
-    }
-
     async fn has_never_opened(&self) -> anyhow::Result<()> {
         let events = self.harness.events(0, self.name).await?;
         anyhow::ensure!(events.items.is_empty(), "the breaker of {} has moved: {events:?}", self.name);
@@ -105,14 +89,10 @@ async fn one_alone(harness: &Harness) -> anyhow::Result<()> {
     service.has_never_opened().await
 }
 
-async fn many_among_good_ones(harness: &Harness, store: Store) -> anyhow::Result<()> {
+async fn many_among_good_ones(harness: &Harness) -> anyhow::Result<()> {
     let service = Service::start(harness, "among-good").await?;
     let mut good = harness.post_many(harness.nodes(), service.name, 10).await?;
     harness.wait_for_accepted(&service.receiver, &good).await?;
-    if store == Store::PostgresAndRabbitMq {
-        // A node gives trials time only after a success of its own, and it may begin to consume later than the others.
-        service.deliver_good_from_every_node().await?;
-    }
 
     for count in [1, 5, 50] {
         let bad = service.send_bad(count).await?;

@@ -18,7 +18,7 @@ use serde_json::json;
 use url::Url;
 
 use super::branches::BranchLedger;
-use super::{Connection, Error, FileSystem, NodeUsage, Origin, Receiver, SharedLedger, TempDataDir};
+use super::{Connection, Error, FileSystem, Handler, NodeUsage, Origin, Receiver, SharedLedger, TempDataDir};
 use crate::dev_cluster::{self, DevCluster};
 
 /// The service that sends the measured messages.
@@ -58,6 +58,8 @@ pub struct HarnessOptions {
     pub servers: Vec<(&'static str, SecretString)>,
     /// Address of this machine under which the nodes reach the receiver.
     pub receiver: IpAddr,
+    /// What the receiver does for each delivery.
+    pub handler: Handler,
     /// Number of services that get the messages in turn.
     pub targets: usize,
     /// Whether deliveries are on. If not, the services are paused.
@@ -97,7 +99,7 @@ impl Harness {
     /// When any of that fails.
     pub async fn build(options: &HarnessOptions) -> Result<Self, Error> {
         let ledger = Arc::new(SharedLedger::new()?);
-        let receiver = Receiver::start(options.receiver, Arc::clone(&ledger)).await?;
+        let receiver = Receiver::start(options.receiver, Arc::clone(&ledger), options.handler)?;
         let sender: ServiceName =
             SENDER.parse().map_err(|error| Error::Usage(format!("{SENDER} {error}")))?;
         let targets = (0..options.targets).map(|number| format!("bench-{number}")).collect();
@@ -173,7 +175,6 @@ impl Harness {
         let body = json!({
             "name": name,
             "instances": [{ "id": "receiver", "url": url.as_str().trim_end_matches('/') }],
-            "delivery": { "max_concurrency": 200 },
             "health_check": { "kind": "none" },
         });
         let sent = self.client.send(Call::post("/api/v1/services/register").json(body.to_string())).await;

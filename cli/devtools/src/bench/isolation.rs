@@ -115,7 +115,7 @@ pub async fn run(
 ) -> Result<IsolationReport, Error> {
     let (hold, held) = watch::channel(false);
     let ledger = Arc::new(SharedLedger::new()?);
-    let hangs = Receiver::start_holding(options.receiver, Arc::clone(&ledger), held).await?;
+    let hangs = Receiver::start_holding(options.receiver, Arc::clone(&ledger), held)?;
     let hangs = harness.keep_receiver(hangs);
     harness.register(HANGING_TARGET, &hangs.url()?).await?;
     let mut clients = target_clients(harness, options, &ledger)?;

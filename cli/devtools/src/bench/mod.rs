@@ -36,7 +36,7 @@ pub use isolation::{IsolationOptions, IsolationReport, run as run_isolation};
 pub use keys::IdempotencyKeys;
 pub use ledger::{Ledger, SharedLedger, Totals};
 pub use load::{Load, LoadClient, LoadResult};
-pub use receiver::Receiver;
+pub use receiver::{Handler, Receiver};
 pub use report::{NodeUsage, Report};
 pub use steady::{Operation, SteadyOptions, run};
 pub use transactions::{TransactionsOptions, TransactionsReport, run as run_transactions};

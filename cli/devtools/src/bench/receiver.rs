@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
@@ -15,8 +16,8 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use message_hub_client::source;
-use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use url::Url;
 
@@ -25,6 +26,25 @@ use super::{Error, SharedLedger};
 
 /// The header with the id of a call's transaction.
 const TRANSACTION_HEADER: &str = "hub-tx-id";
+/// Connections that may wait to be accepted. A slow handler gets thousands at once.
+const LISTEN_BACKLOG: u32 = 4_096;
+
+/// The work that a receiver does for each delivery. By default, none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Handler {
+    /// How long it takes.
+    pub time: Duration,
+    /// For how many deliveries at a time; the others wait. Any number if `None`.
+    pub workers: Option<usize>,
+}
+
+impl Handler {
+    /// The deliveries a second that it can take; `None` if there is no limit.
+    #[must_use]
+    pub fn capacity(self) -> Option<f64> {
+        self.workers.filter(|_| !self.time.is_zero()).map(|workers| workers as f64 / self.time.as_secs_f64())
+    }
+}
 
 /// A service that accepts every delivery; stops when dropped.
 #[derive(Debug)]
@@ -39,6 +59,8 @@ pub struct Receiver {
 struct ReceiverState {
     ledger: Arc<SharedLedger>,
     held: watch::Receiver<bool>,
+    handler_time: Duration,
+    workers: Semaphore,
     attempts: AtomicU64,
     branches: Arc<BranchLedger>,
 }
@@ -48,23 +70,39 @@ impl Receiver {
     ///
     /// # Errors
     /// When it cannot listen.
-    pub async fn start(host: IpAddr, ledger: Arc<SharedLedger>) -> Result<Self, Error> {
-        Self::start_holding(host, ledger, watch::channel(false).1).await
+    pub fn start(host: IpAddr, ledger: Arc<SharedLedger>, handler: Handler) -> Result<Self, Error> {
+        Self::listen(host, ledger, handler, watch::channel(false).1)
     }
 
     /// The same, but while `held` is true, deliveries get no answer and are not recorded.
     ///
     /// # Errors
     /// When it cannot listen.
-    pub async fn start_holding(
+    pub fn start_holding(
         host: IpAddr,
         ledger: Arc<SharedLedger>,
         held: watch::Receiver<bool>,
     ) -> Result<Self, Error> {
-        let listener = TcpListener::bind((host, 0)).await.map_err(Error::Receiver)?;
+        Self::listen(host, ledger, Handler::default(), held)
+    }
+
+    fn listen(
+        host: IpAddr,
+        ledger: Arc<SharedLedger>,
+        handler: Handler,
+        held: watch::Receiver<bool>,
+    ) -> Result<Self, Error> {
+        let listener = bind(host).map_err(Error::Receiver)?;
         let address = listener.local_addr().map_err(Error::Receiver)?;
         let mut tasks = JoinSet::new();
-        let state = ReceiverState { ledger, held, attempts: AtomicU64::new(0), branches: Arc::default() };
+        let state = ReceiverState {
+            ledger,
+            held,
+            handler_time: handler.time,
+            workers: Semaphore::new(handler.workers.unwrap_or(Semaphore::MAX_PERMITS)),
+            attempts: AtomicU64::new(0),
+            branches: Arc::default(),
+        };
         let state = Arc::new(state);
         tasks.spawn(accept(listener, Arc::clone(&state)));
         Ok(Self { address, state, _tasks: tasks })
@@ -91,6 +129,12 @@ impl Receiver {
     }
 }
 
+fn bind(host: IpAddr) -> std::io::Result<TcpListener> {
+    let socket = if host.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.bind(SocketAddr::new(host, 0))?;
+    socket.listen(LISTEN_BACKLOG)
+}
+
 async fn accept(listener: TcpListener, state: Arc<ReceiverState>) {
     let mut connections = JoinSet::new();
     loop {
@@ -98,7 +142,7 @@ async fn accept(listener: TcpListener, state: Arc<ReceiverState>) {
             accepted = listener.accept() => {
                 let Ok((stream, _)) = accepted else {
                     // Out of file descriptors: wait until other connections close.
-                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                    tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };
                 // Without this option, answers may be delayed. If it cannot be set, they are only later.
@@ -116,7 +160,7 @@ async fn accept(listener: TcpListener, state: Arc<ReceiverState>) {
     }
 }
 
-/// Handles a request. A delivery counts when it has arrived completely.
+/// Handles a request. A delivery counts when its handler has ended.
 async fn handle_request(
     request: Request<Incoming>,
     state: Arc<ReceiverState>,
@@ -140,6 +184,10 @@ async fn handle_request(
         let mut held = state.held.clone();
         // Without a sender, the delivery is not held. If the caller gives up meanwhile, this future is dropped here.
         drop(held.wait_for(|held| !held).await);
+    }
+    if delivery && !state.handler_time.is_zero() {
+        let _worker = state.workers.acquire().await;
+        tokio::time::sleep(state.handler_time).await;
     }
     match (delivery, id) {
         (true, Some(id)) => {

@@ -252,6 +252,11 @@ DeadReason: TypeAlias = Literal[
 ]
 
 
+DeliveryLimit: TypeAlias = Literal[
+    'slow_start', 'capacity', 'max_concurrency', 'rate', 'slots', 'bytes'
+]
+
+
 DeliveryMode: TypeAlias = Literal['push', 'pull']
 
 
@@ -481,6 +486,16 @@ class Leaders(TypedDict):
 
     control: int | None
     messages: NotRequired[int | None]
+
+
+class LimitedBy(TypedDict):
+    """
+    The limit that keeps due messages of a service waiting.
+    """
+
+    action: str
+    explanation: str
+    limit: DeliveryLimit | str
 
 
 class MaintenanceInput(TypedDict):
@@ -2106,6 +2121,7 @@ class ServiceStats(TypedDict):
     dead_letters: int | None
     deleted_topic: NotRequired[bool]
     failing: bool
+    limited_by: NotRequired[LimitedBy | None]
     mode: NotRequired[str | None]
     name: str
     oldest_due_seconds: int | None
@@ -2168,6 +2184,8 @@ class StatsPoint(TypedDict):
     """
 
     backlog: int | None
+    concurrency_limit: NotRequired[int | None]
+    in_flight: NotRequired[int | None]
     seconds: float
     start: str
     traffic: TrafficStats
@@ -2438,6 +2456,7 @@ class RegisteredView(TypedDict):
     revision: int
     secret: NotRequired[str | None]
     service: ServiceView
+    warnings: NotRequired[list[str]]
 
 
 class SchedulePage(TypedDict):
@@ -2467,6 +2486,7 @@ class ServicePage(TypedDict):
     A page of services, sorted by name.
     """
 
+    default_max_concurrency: NotRequired[int]
     items: list[ServiceView]
     next_cursor: str | None
 

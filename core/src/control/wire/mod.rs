@@ -85,6 +85,7 @@ pub(super) const KIND_SNAPSHOT_PUBLICATIONS_ONLY: Kind = 74;
 pub(super) const KIND_SNAPSHOT_BACKFILL: Kind = 75;
 pub(super) const KIND_SNAPSHOT_RESTORED_AT: Kind = 76;
 pub(super) const KIND_SNAPSHOT_REPLICA_HASH: Kind = 77;
+pub(super) const KIND_SNAPSHOT_FOUNDED_WITH: Kind = 78;
 pub(super) const KIND_SNAPSHOT: Kind = 80;
 pub(super) const KIND_SNAPSHOT_MEMBER: Kind = 81;
 pub(super) const KIND_SNAPSHOT_SERVICE: Kind = 82;

@@ -20,11 +20,12 @@ use super::{
     KIND_SNAPSHOT, KIND_SNAPSHOT_ACCESS_RULE, KIND_SNAPSHOT_BACKFILL, KIND_SNAPSHOT_BREAKER,
     KIND_SNAPSHOT_DATABASE, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_DELETED_TOPICS,
     KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS,
-    KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS,
-    KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY, KIND_SNAPSHOT_REPLACED_TOPICS,
-    KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD,
-    KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA,
-    KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_FOUNDED_WITH, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB, KIND_SNAPSHOT_MEMBER,
+    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY,
+    KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS,
+    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS,
+    KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
 use super::{saga, service, topic};
 use crate::access::Revocation;
@@ -267,6 +268,9 @@ pub(in crate::control) fn encode_snapshot(
     if state.limits_history_by_default {
         Envelope::required(KIND_SNAPSHOT_HISTORY_LIMIT, 1, &true).write(nil, &mut out);
     }
+    if let Some(formats) = state.founded_with {
+        Envelope::required(KIND_SNAPSHOT_FOUNDED_WITH, 1, &formats.number()).write(nil, &mut out);
+    }
     if state.database != DatabaseState::default() {
         Envelope::required(KIND_SNAPSHOT_DATABASE, 1, &DatabaseStateV1::from(state.database.clone()))
             .write(nil, &mut out);
@@ -404,6 +408,9 @@ fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<(), CodecEr
                 Formats::from_number(number).ok_or(CodecError::Unknown { kind: envelope.kind, version })?;
         }
         (KIND_SNAPSHOT_HISTORY_LIMIT, 1) => state.limits_history_by_default = decode_body(&envelope.body)?,
+        (KIND_SNAPSHOT_FOUNDED_WITH, 1) => {
+            state.founded_with = Formats::from_number(decode_body(&envelope.body)?)
+        }
         (KIND_SNAPSHOT_DATABASE, 1) => {
             state.database = decode_body::<DatabaseStateV1>(&envelope.body)?.into()
         }

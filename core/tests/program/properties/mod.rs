@@ -6,13 +6,13 @@ mod control;
 mod delivery;
 mod draft;
 mod envelope;
-mod fairness;
 mod instance_selection;
 mod jobs;
 mod json;
 mod leader_clock;
 mod limit;
 mod outlier;
+mod retry_budget;
 mod transaction;
 
 use hub_core::control::Registration;

@@ -99,6 +99,23 @@ async fn a_connection_that_is_too_old_gets_no_more_requests() {
     }
 }
 
+#[tokio::test]
+async fn at_the_limit_a_new_connection_closes_the_one_that_has_been_idle_longest() {
+    let options = Options { max_connections: 2.into(), ..Options::default() };
+    let lifetimes = Lifetimes { max_age: Duration::from_secs(3_600), ..LONG_LIFETIMES };
+    let client = options.build_with_lifetimes(lifetimes, with_loopback(), Arc::new(SystemResolver)).unwrap();
+    let start = || Receiver::start(Behavior::Respond(ok(b"")));
+    let (busy, rare, new) = tokio::join!(start(), start(), start());
+
+    for receiver in [&busy, &rare, &busy, &new, &busy, &rare] {
+        assert!(client.call(call(receiver.uri(), LONG_TIMEOUT)).await.is_ok());
+        idle().await;
+    }
+
+    assert_eq!(busy.connections.load(Ordering::SeqCst), 1);
+    assert_eq!(rare.connections.load(Ordering::SeqCst), 2);
+}
+
 /// Reads HTTP/2 until a request has begun.
 pub(super) async fn read_headers(stream: &mut (impl AsyncRead + Unpin)) {
     const PREFACE: usize = 24;

@@ -133,7 +133,7 @@ fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
             // It waits for its promotion.
             _ if row.message.ordering_key.is_some() => {}
             Some(outbox) => row.publish_grace = outbox.reserve(&row.message.target),
-            None => row.lease = ports.slots.try_reserve(&row.message.target),
+            None => row.lease = ports.slots.try_reserve(&row.message.target, row.message.bytes()),
         }
         if row.publish_grace.is_none() && row.lease.is_none() {
             row.head_start = inner

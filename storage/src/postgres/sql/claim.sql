@@ -1,10 +1,11 @@
 -- Claims due messages of several targets. The first message of each priority decides which priority comes next: higher ones go
 -- first, but a message rises by one priority for each $6 milliseconds that it waits (`aging` in the core has the full rule).
 -- Walks the index for each target and priority separately, so that it reads no messages that are not due yet.
--- Claims at most $7 bytes, but always one message.
+-- Claims at most $7 bytes, but always one message. A target gets no more once it has reached its bytes in $8, and the claim ends
+-- once it has reached $9.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now, $6::int8 * interval '1 millisecond' AS lift),
 wants AS MATERIALIZED (
-    SELECT * FROM unnest($1::text[], $2::int8[], $3::int8[]) WITH ORDINALITY AS w(target, wanted, lease, ordinal)
+    SELECT * FROM unnest($1::text[], $2::int8[], $3::int8[], $8::int8[]) WITH ORDINALITY AS w(target, wanted, lease, max_bytes, ordinal)
 ),
 -- Higher priorities have a head start: their first message counts as if it had become due that much earlier.
 firsts AS MATERIALIZED (
@@ -27,9 +28,10 @@ stretches AS MATERIALIZED (
     SELECT ordinal, priority, 20 - priority, until, 'infinity' FROM turns CROSS JOIN moment m WHERE until <= m.now
 ),
 picked AS MATERIALIZED (
-    SELECT p.id, w.lease, w.ordinal, row_number() OVER running AS rank, sum(p.bytes) OVER running AS total_bytes
+    SELECT p.id, p.bytes, w.lease, w.ordinal, row_number() OVER running AS rank, sum(p.bytes) OVER running AS total_bytes
     FROM wants w CROSS JOIN moment m CROSS JOIN LATERAL (
-        SELECT x.id, x.bytes FROM (SELECT * FROM stretches WHERE ordinal = w.ordinal ORDER BY turn) AS s CROSS JOIN LATERAL (
+        SELECT x.id, x.bytes, sum(x.bytes) OVER (ROWS UNBOUNDED PRECEDING) AS target_bytes
+        FROM (SELECT * FROM stretches WHERE ordinal = w.ordinal ORDER BY turn) AS s CROSS JOIN LATERAL (
             SELECT d.id, d.bytes FROM deliveries d
             WHERE d.target = w.target AND d.priority = s.priority AND d.owner IS NULL AND d.due > '-infinity' AND d.due <= m.now
                 AND d.due >= s.since AND d.due < s.until AND (d.expires_at IS NULL OR d.expires_at > m.now)
@@ -38,12 +40,14 @@ picked AS MATERIALIZED (
         ) AS x
         LIMIT w.wanted
     ) AS p
+    WHERE p.target_bytes - p.bytes < w.max_bytes
     WINDOW running AS (ROWS UNBOUNDED PRECEDING)
 ),
 claimed AS (
     UPDATE deliveries d SET status = 'delivering', attempt = d.attempt + 1, owner = $4, claimed_at = m.now,
         lease_end = m.now + p.lease * interval '1 millisecond', publish_after = NULL
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id]) AND (p.rank = 1 OR p.total_bytes <= $7::int8)
+        AND p.total_bytes - p.bytes < $9::int8
     RETURNING d.id, d.target, d.owner, d.attempt, d.retry_count, d.claimed_at, d.error_message, p.rank, p.ordinal
 ),
 counted AS (

@@ -1,13 +1,13 @@
 //! The life of a claim: granted, then settled or expired.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Attempt, Status, Transition, priority_ranges};
-use hub_core::port::Take;
+use hub_core::port::{FreeSlots, Take};
 use hub_core::time::Timestamp;
 
 use super::Grant;
@@ -31,13 +31,23 @@ struct ClaimProgress {
     /// How many more messages it may end.
     end_budget: usize,
     granted: Vec<GrantedClaim>,
-    /// How many more bytes it may claim. The first message always fits.
+    /// The size of the granted messages.
+    bytes: u64,
+    /// A size that they must not exceed. The first message always fits.
     byte_budget: u64,
 }
 
 impl ClaimProgress {
     const fn new(owner: NodeId, term: u64, aging_interval: Duration, byte_budget: u64) -> Self {
-        Self { owner, term, aging_interval, end_budget: MAX_ENDED_MESSAGES, granted: Vec::new(), byte_budget }
+        Self {
+            owner,
+            term,
+            aging_interval,
+            end_budget: MAX_ENDED_MESSAGES,
+            granted: Vec::new(),
+            bytes: 0,
+            byte_budget,
+        }
     }
 }
 
@@ -70,16 +80,18 @@ impl Applier<'_> {
         claim: &ClaimDue,
         request: RequestId,
     ) -> Result<Vec<GrantedClaim>, DbError> {
-        let mut wants: BTreeMap<ServiceName, (u32, Duration)> = BTreeMap::new();
-        for want in &claim.free_slots {
-            let entry = wants.entry(want.target.clone()).or_insert((0, want.lease));
-            entry.0 = entry.0.saturating_add(want.count);
+        let mut wants = FreeSlots::merge(&claim.free_slots);
+        if !claim.limits_bytes() {
+            // Versions before 0.5 apply the same entry in this order.
+            wants.sort_by(|one, other| one.target.cmp(&other.target));
         }
 
         let ClaimDue { owner, term, aging_interval, .. } = *claim;
         let mut progress = ClaimProgress::new(owner, term, aging_interval, u64::MAX);
-        for (target, (count, duration)) in wants {
-            self.claim_for_target(&target, count, duration, &mut progress).await?;
+        let total_bytes = FreeSlots::total_bytes(&wants);
+        for mut want in wants {
+            want.max_bytes = want.max_bytes.min(total_bytes.saturating_sub(progress.bytes));
+            self.claim_for_target(&want, &mut progress).await?;
         }
 
         self.report_grant(request, owner, term, &progress.granted);
@@ -94,7 +106,7 @@ impl Applier<'_> {
     ) -> Result<Vec<GrantedClaim>, DbError> {
         self.expire_leases(MAX_EXPIRED_LEASES).await?;
         let mut progress = ClaimProgress::new(NodeId::CONSUMER, 0, aging_interval, take.max_bytes);
-        self.claim_for_target(&take.target, take.count, take.lease, &mut progress).await?;
+        self.claim_for_target(&FreeSlots::new(take.target, take.count, take.lease), &mut progress).await?;
         Ok(progress.granted)
     }
 
@@ -166,18 +178,18 @@ impl Applier<'_> {
 
     async fn claim_for_target(
         &mut self,
-        target: &ServiceName,
-        count: u32,
-        duration: Duration,
+        want: &FreeSlots,
         progress: &mut ClaimProgress,
     ) -> Result<(), DbError> {
+        let FreeSlots { ref target, count, lease: duration, max_bytes } = *want;
+        let enough_bytes = progress.bytes.saturating_add(max_bytes);
         let clock = self.clock();
         let waiting = self
             .machine
             .backlog
             .get(target)
             .map_or(0, |counters| counters.depth.saturating_sub(counters.in_flight));
-        if waiting == 0 || count == 0 {
+        if waiting == 0 || count == 0 || max_bytes == 0 {
             return Ok(());
         }
         let lease = Lease {
@@ -195,11 +207,13 @@ impl Applier<'_> {
                 let before = progress.end_budget;
                 for id in &found {
                     let bytes = self.set.delivery(*id).map_or(0, |delivery| delivery.bytes);
-                    if bytes > progress.byte_budget && !progress.granted.is_empty() {
+                    let fits = bytes <= progress.byte_budget.saturating_sub(progress.bytes)
+                        || progress.granted.is_empty();
+                    if !fits || progress.bytes >= enough_bytes {
                         return Ok(());
                     }
                     if let Some(one) = self.claim_one(*id, lease, &mut progress.end_budget) {
-                        progress.byte_budget = progress.byte_budget.saturating_sub(bytes);
+                        progress.bytes += bytes;
                         progress.granted.push(one);
                         left -= 1;
                     }

@@ -15,7 +15,6 @@ use hub_core::message::NewMessage;
 use hub_core::port::{BacklogLimits, Erasure, FreeSlots, Take};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
-
 pub use reply::{GrantedClaim, Reply};
 
 const KIND_INSERT: Kind = 100;
@@ -224,6 +223,13 @@ pub struct ClaimDue {
     pub aging_interval: Duration,
 }
 
+impl ClaimDue {
+    /// Whether it has a limit on bytes, which needs the formats of version 0.5.
+    pub(super) fn limits_bytes(&self) -> bool {
+        self.free_slots.iter().any(|want| want.max_bytes < u64::MAX)
+    }
+}
+
 /// A node's request for the claim on one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimOne {
@@ -282,10 +288,16 @@ impl codec::Command for Command {
             Self::Cancel(id) => Envelope::required(KIND_CANCEL, 1, &wire::MessageIdV1::of(*id)),
             Self::Replay(id) => Envelope::required(KIND_REPLAY, 1, &wire::MessageIdV1::of(*id)),
             Self::Discard(id) => Envelope::required(KIND_DISCARD, 1, &wire::MessageIdV1::of(*id)),
+            Self::Claim(claim) if claim.limits_bytes() => {
+                Envelope::required(KIND_CLAIM, 3, &wire::ClaimDueV3::of(claim))
+            }
             Self::Claim(claim) if claim.aging_interval.is_zero() => {
                 Envelope::required(KIND_CLAIM, 1, &wire::ClaimDueV1::of(claim))
             }
             Self::Claim(claim) => Envelope::required(KIND_CLAIM, 2, &wire::ClaimDueV2::of(claim)),
+            Self::ClaimNext(claim) if claim.limits_bytes() => {
+                Envelope::required(KIND_CLAIM_NEXT, 2, &wire::ClaimDueV3::of(claim))
+            }
             Self::ClaimNext(claim) => Envelope::required(KIND_CLAIM_NEXT, 1, &wire::ClaimDueV2::of(claim)),
             Self::ClaimOne(claim) => Envelope::required(KIND_CLAIM_ONE, 1, &wire::ClaimOneV1::of(claim)),
             Self::Take { take, aging_interval } => {
@@ -344,7 +356,9 @@ impl codec::Command for Command {
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
             (KIND_CLAIM, 1) => Self::Claim(wire::decode_claim_v1(body)?),
             (KIND_CLAIM, 2) => Self::Claim(wire::decode_claim(body)?),
+            (KIND_CLAIM, 3) => Self::Claim(wire::decode_claim_v3(body)?),
             (KIND_CLAIM_NEXT, 1) => Self::ClaimNext(wire::decode_claim(body)?),
+            (KIND_CLAIM_NEXT, 2) => Self::ClaimNext(wire::decode_claim_v3(body)?),
             (KIND_CLAIM_ONE, 1) => Self::ClaimOne(wire::decode_claim_one(body)?),
             (KIND_SETTLE, 1) => Self::Settle(wire::decode_settle(body)?),
             (KIND_SETTLE, 2) => Self::Settle(wire::decode_settle_v2(body)?),

@@ -326,11 +326,7 @@ impl<'a> ClaimDueV1<&'a str> {
 impl ClaimDueV1<Text> {
     fn into_claim(self, aging_interval: Duration) -> Result<ClaimDue, CodecError> {
         let want = |want: FreeSlotsV1<Text>| {
-            Ok(FreeSlots {
-                target: service(&want.target)?,
-                count: want.count,
-                lease: Duration::from_millis(want.lease_ms),
-            })
+            Ok(FreeSlots::new(service(&want.target)?, want.count, Duration::from_millis(want.lease_ms)))
         };
         let free_slots = self.free_slots.into_iter().map(want).collect::<Result<_, CodecError>>()?;
         Ok(ClaimDue { owner: NodeId(self.owner), term: self.term, free_slots, aging_interval })
@@ -758,6 +754,32 @@ impl<'a> SettleV2<&'a str> {
 pub(super) fn decode_settle_v2(bytes: &[u8]) -> Result<Vec<Settlement>, CodecError> {
     let SettleV2 { settlements } = decode_body::<SettleV2<Text>>(bytes)?;
     settlements.into_iter().map(|(one, urgent)| Ok(Settlement { urgent, ..one.into_settlement()? })).collect()
+}
+
+/// The version that added a limit on bytes to each entry of `free_slots`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClaimDueV3<S> {
+    claim: ClaimDueV2<S>,
+    max_bytes: Vec<u64>,
+}
+
+impl<'a> ClaimDueV3<&'a str> {
+    pub(super) fn of(claim: &'a ClaimDue) -> Self {
+        Self {
+            claim: ClaimDueV2::of(claim),
+            max_bytes: claim.free_slots.iter().map(|want| want.max_bytes).collect(),
+        }
+    }
+}
+
+pub(super) fn decode_claim_v3(bytes: &[u8]) -> Result<ClaimDue, CodecError> {
+    let ClaimDueV3 { claim: ClaimDueV2 { claim, lift_ms }, max_bytes } =
+        decode_body::<ClaimDueV3<Text>>(bytes)?;
+    let mut claim = claim.into_claim(Duration::from_millis(lift_ms))?;
+    for (want, max_bytes) in claim.free_slots.iter_mut().zip(max_bytes) {
+        want.max_bytes = max_bytes;
+    }
+    Ok(claim)
 }
 
 #[derive(Serialize, Deserialize)]

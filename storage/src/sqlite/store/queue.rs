@@ -118,6 +118,7 @@ impl DeliveryQueue for Store {
     }
 
     async fn claim(&self, free_slots: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
+        let free_slots = self.inner.in_current_formats(free_slots);
         let aging_interval = if self.inner.supports(Formats::V0_2) { AGING_INTERVAL } else { Duration::ZERO };
         self.propose_claim(
             |owner, term| Command::Claim(ClaimDue { owner, term, free_slots, aging_interval }),
@@ -174,6 +175,14 @@ fn split_settlements(settlements: Vec<Settlement>) -> Vec<Vec<Settlement>> {
 }
 
 impl Inner {
+    /// Removes the limits on bytes while a node may run a version that cannot read them.
+    pub(super) fn in_current_formats(&self, mut free_slots: Vec<FreeSlots>) -> Vec<FreeSlots> {
+        if !self.supports(Formats::V0_5) {
+            free_slots.iter_mut().for_each(|want| want.max_bytes = u64::MAX);
+        }
+        free_slots
+    }
+
     pub(super) async fn settle(
         &self,
         settlements: Vec<Settlement>,

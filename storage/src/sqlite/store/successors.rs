@@ -15,6 +15,9 @@ use super::{Store, unexpected_reply};
 use crate::sqlite::command::{ClaimDue, Command, Reply};
 use crate::sqlite::feed::Feed;
 
+/// The sizes of the next messages are not known yet. If they average more than this, the dispatcher claims the rest.
+const BYTES_PER_SUCCESSOR: u64 = 16 << 10;
+
 impl Store {
     /// Writes settlements that fit into one command. The claims go to the dispatcher as a signal.
     pub(super) async fn settle_and_claim(
@@ -33,7 +36,7 @@ impl Store {
         }
 
         let request = ports.ids.request_id();
-        let (owner, free_slots) = (ports.feed.node(), slots.free.clone());
+        let (owner, free_slots) = (ports.feed.node(), inner.in_current_formats(slots.free.clone()));
         let claim = Command::ClaimNext(ClaimDue { owner, term, free_slots, aging_interval: AGING_INTERVAL });
         let proposals = vec![
             Submitted { request: ports.ids.request_id(), command: Command::Settle(settlements.clone()) },
@@ -87,8 +90,8 @@ struct ReservedSlots<'a> {
 impl<'a> ReservedSlots<'a> {
     fn reserve(feed: &'a Feed, targets: Vec<ServiceName>) -> Self {
         let free = targets.into_iter().filter_map(|target| {
-            let lease = feed.slots().try_reserve(&target)?;
-            Some(FreeSlots { target, count: 1, lease })
+            let lease = feed.slots().try_reserve(&target, BYTES_PER_SUCCESSOR)?;
+            Some(FreeSlots { target, count: 1, lease, max_bytes: BYTES_PER_SUCCESSOR })
         });
         Self { feed, free: free.collect() }
     }

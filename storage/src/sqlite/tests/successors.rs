@@ -22,7 +22,7 @@ fn target() -> ServiceName {
 }
 
 fn one_slot() -> Vec<FreeSlots> {
-    vec![FreeSlots { target: target(), count: 1, lease: LEASE }]
+    vec![FreeSlots::new(target(), 1, LEASE)]
 }
 
 fn delivered(claim: Claim) -> Settlement {

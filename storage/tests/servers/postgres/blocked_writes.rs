@@ -99,7 +99,7 @@ async fn a_result_is_still_written_if_its_lease_ended_while_the_tables_were_lock
     let end = delivered(&node, &claimed[0]);
     assert_eq!(node.store.settle(vec![end], deadline()).await.unwrap(), [true]);
     wait_until("the other lease is ended", || async {
-        let want = FreeSlots { target: service("target"), count: 1, lease: LEASE };
+        let want = FreeSlots::new(service("target"), 1, LEASE);
         node.store.claim(vec![want], deadline()).await.is_ok_and(|claimed| !claimed.is_empty())
     })
     .await;

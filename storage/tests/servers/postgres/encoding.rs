@@ -110,7 +110,7 @@ async fn an_idempotency_key_that_it_cannot_store_is_no_repeat() {
 async fn an_answer_that_it_cannot_store_does_not_undo_the_delivery() {
     let node = Node::start().await;
     assert_eq!(node.accept(vec![node.message("text")], AcceptMode::Each).await, [true]);
-    let want = FreeSlots { target: target(), count: 1, lease: Duration::from_secs(20) };
+    let want = FreeSlots::new(target(), 1, Duration::from_secs(20));
     let claim = node.store.claim(vec![want], deadline()).await.unwrap().remove(0).claim;
     let attempt = Attempt {
         number: claim.attempt,

@@ -205,8 +205,7 @@ async fn an_outcome_that_nobody_can_tell_is_unknown_and_its_claim_is_given_back(
 async fn claims_that_nobody_got_are_given_back() {
     let (db, proxy, node) = behind_proxy().await;
     node.accept(node.message("target")).await.unwrap();
-    let want =
-        hub_core::port::FreeSlots { target: service("target"), count: 1, lease: Duration::from_secs(3_600) };
+    let want = hub_core::port::FreeSlots::new(service("target"), 1, Duration::from_secs(3_600));
     proxy.cut_response_to(COMMIT, false);
     let lost = node.store.claim(vec![want], deadline()).await;
     assert!(matches!(lost, Err(StoreError::Unknown(_))), "{lost:?}");
@@ -317,7 +316,7 @@ async fn a_result_is_still_written_if_its_lease_ended_while_the_server_was_away(
     for _ in 0..2 {
         node.accept(node.message("target")).await.unwrap();
     }
-    let want = FreeSlots { target: service("target"), count: 2, lease: Duration::from_secs(1) };
+    let want = FreeSlots::new(service("target"), 2, Duration::from_secs(1));
     let claimed = node.store.claim(vec![want], deadline()).await.unwrap();
     proxy.set_down(true);
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -328,7 +327,7 @@ async fn a_result_is_still_written_if_its_lease_ended_while_the_server_was_away(
     assert_eq!(node.store.settle(vec![end], deadline()).await.unwrap(), [true]);
     wait_until("the other lease is ended", || async {
         node.store
-            .claim(vec![FreeSlots { target: service("target"), count: 1, lease: LEASE }], deadline())
+            .claim(vec![FreeSlots::new(service("target"), 1, LEASE)], deadline())
             .await
             .is_ok_and(|again| again.iter().any(|one| one.message.id == claimed[1].message.id))
     })
@@ -341,7 +340,7 @@ async fn a_result_is_still_written_if_its_lease_ended_while_the_server_was_away(
 async fn a_claim_that_was_rolled_back_takes_no_other_with_it() {
     let (db, proxy, node) = behind_proxy().await;
     node.accept(node.message("target")).await.unwrap();
-    let want = || vec![FreeSlots { target: service("target"), count: 1, lease: LEASE }];
+    let want = || vec![FreeSlots::new(service("target"), 1, LEASE)];
     proxy.cut_before(COMMIT);
     let lost = node.store.claim(want(), deadline()).await;
     assert!(matches!(lost, Err(StoreError::Unknown(_))), "{lost:?}");

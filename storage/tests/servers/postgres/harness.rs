@@ -209,7 +209,7 @@ impl Node {
     }
 
     pub(crate) async fn claim(&self, target: &str, count: u32) -> Vec<Claimed> {
-        let want = FreeSlots { target: service(target), count, lease: LEASE };
+        let want = FreeSlots::new(service(target), count, LEASE);
         self.store.claim(vec![want], deadline()).await.unwrap()
     }
 

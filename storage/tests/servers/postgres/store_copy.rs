@@ -77,7 +77,7 @@ impl EmbeddedStore {
     }
 
     async fn claim(&self, target: &str) -> Claimed {
-        let want = FreeSlots { target: service(target), count: 1, lease: LEASE };
+        let want = FreeSlots::new(service(target), 1, LEASE);
         self.store.claim(vec![want], deadline()).await.unwrap().pop().unwrap()
     }
 

@@ -63,7 +63,8 @@ impl DeliveryQueue for WaitingQueue {
         }
         let mut claimed = self.queue.claim(wants.clone(), deadline).await?;
         // The id of a message that has ended meanwhile may have passed for one that is still in transit.
-        for want in wants {
+        let truncated = FreeSlots::truncated(&wants, &claimed);
+        for want in wants.into_iter().filter(|want| !truncated.contains(&want.target)) {
             let count = |claimed: &[Claimed]| {
                 claimed.iter().filter(|one| one.message.target == want.target).count() as u32
             };

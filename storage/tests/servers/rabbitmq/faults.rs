@@ -148,7 +148,7 @@ async fn what_a_draining_node_takes_from_the_store_it_publishes() {
     wait_until("the window is full", || async { hub.metric("confirmed_total") == 100 }).await;
 
     let mut lock = Lock::on_publishing(&database).await;
-    let want = FreeSlots { target: service("target"), count: 20, lease: LEASE };
+    let want = FreeSlots::new(service("target"), 20, LEASE);
     assert!(hub.queue.claim(vec![want], deadline()).await.unwrap().is_empty(), "it only registers interest");
     lock.wait_for_waiter().await;
     hub.drain();

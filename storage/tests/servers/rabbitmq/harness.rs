@@ -285,7 +285,7 @@ impl Worker {
 
     async fn drain(&self, target: &ServiceName) {
         loop {
-            let want = FreeSlots { target: target.clone(), count: self.count, lease: LEASE };
+            let want = FreeSlots::new(target.clone(), self.count, LEASE);
             let until = self.clock.instant() + Duration::from_secs(30);
             let claimed = self.queue.claim(vec![want], until).await.unwrap();
             if claimed.is_empty() {

@@ -15,7 +15,7 @@ use super::harness::{
 use super::lock::Lock;
 
 async fn claim(hub: &Hub, target: &str, count: u32) -> Vec<hub_core::port::Claimed> {
-    let want = FreeSlots { target: service(target), count, lease: LEASE };
+    let want = FreeSlots::new(service(target), count, LEASE);
     hub.queue.claim(vec![want], deadline()).await.unwrap()
 }
 

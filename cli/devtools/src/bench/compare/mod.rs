@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use secrecy::SecretString;
+pub use table::CompareReport;
 
 use self::metric::{Measurement, Metric};
 use self::trial::{Store, Trial, Workload};
 use super::data_dir::TempDataDir;
 use super::{
-    Error, Harness, HarnessOptions, etcd, run, run_backlog, run_failover, run_isolation, run_transactions,
+    Error, Handler, Harness, HarnessOptions, etcd, run, run_backlog, run_failover, run_isolation,
+    run_transactions,
 };
-
-pub use table::CompareReport;
 
 /// How long a new node gets to finish its start before it counts as idle.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -150,6 +150,7 @@ impl<D: BenchDatabase> Comparison<D> {
         }
         let (targets, deliver) = trial.workload.targets();
         let harness = HarnessOptions {
+            handler: Handler::default(),
             urls: Vec::new(),
             token: None,
             program: program.to_owned(),

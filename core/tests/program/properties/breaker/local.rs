@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use hub_core::breaker::{
-    BreakerOverride, BreakerVote, CallPermit, CallSample, CallTicket, Cause, Closed, Config, Context, Counts,
-    Gate, LocalBreaker, Mode, NextReport, Phase, Probe, ProbeOutcome, Record, Refused, Report,
-    TransitionReason, Vote,
+    BreakerOverride, BreakerVote, CallContext, CallPermit, CallSample, CallTicket, Cause, Closed, Config,
+    Context, Counts, Gate, LocalBreaker, Mode, NextReport, Phase, Probe, ProbeOutcome, Record, Refused,
+    Report, TransitionReason, Vote,
 };
 use hub_core::delivery::Evidence;
 use hub_core::id::{NodeId, ServiceName};
@@ -446,7 +446,8 @@ fn failures_make_no_verdict_while_another_instance_works() {
     let mut local = LocalBreaker::default();
     let mut fails = |any_works, millis| {
         let started = local.begin(CallPermit::Normal, &CONFIG, at(millis));
-        local.finish_among(started, &call(Evidence::Failure), &CONFIG, at(millis), any_works).verdict_change
+        let context = CallContext { has_healthy_instance: any_works, ..CallContext::default() };
+        local.finish_with(started, &call(Evidence::Failure), &CONFIG, at(millis), context).verdict_change
     };
     for number in 0..50 {
         assert_eq!(fails(true, number), None);

@@ -290,12 +290,16 @@ fn a_401_for_one_message_among_successes_uses_its_retries_and_leaves_the_breaker
 
 /// Two of three nodes get only these answers, while the third delivers. Returns the record after the count, and the first node.
 fn two_against_one(answer: &TargetResponse, discounts_ambiguous: bool) -> (Record, Node) {
-    let config = Config::default();
     let mut nodes = [Node::new(), Node::new(), Node::new()];
     nodes[0].attempt_new(5, answer);
     nodes[1].attempt_new(5, answer);
     nodes[2].advance_time(Duration::from_millis(10));
     nodes[2].attempt_new(1, &status(200));
+    count_votes(nodes, discounts_ambiguous)
+}
+
+fn count_votes(mut nodes: [Node; 3], discounts_ambiguous: bool) -> (Record, Node) {
+    let config = Config::default();
     let mut record = Record::default();
     let service = service();
     let start = nodes[2].now;
@@ -330,6 +334,21 @@ fn a_success_on_one_node_outweighs_ambiguous_failures_on_all_others() {
     assert_eq!(accuser.local.unhealthy(), None, "it delivers again");
     assert_eq!(two_against_one(&status(502), true).0.state(), State::Open);
     assert_eq!(two_against_one(&status(500), false).0.state(), State::Open, "before the upgrade is finished");
+}
+
+#[test]
+fn a_node_objects_with_its_success_although_more_bad_messages_have_followed() {
+    let mut nodes = [Node::new(), Node::new(), Node::new()];
+    nodes[0].attempt_new(5, &status(500));
+    nodes[2].advance_time(Duration::from_millis(10));
+    nodes[2].attempt_new(1, &status(200));
+    nodes[2].attempt_new(5, &status(500));
+    assert!(nodes[2].local.unhealthy().is_some());
+
+    let (record, accuser) = count_votes(nodes, true);
+
+    assert_eq!(record.state(), State::Closed);
+    assert_eq!(accuser.local.unhealthy(), None);
 }
 
 proptest! {

@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use hub_core::breaker::{CallPermit, CallSample, CallSubject, CallTicket};
+use hub_core::concurrency::{LoadSignal, Ticket};
 use hub_core::delivery::{Evidence, Recurrence};
-use hub_core::fairness::DeliverySeq;
 use hub_core::id::ServiceName;
 use hub_core::outlier::InstanceCall;
 use hub_core::registry::Service;
@@ -27,13 +27,44 @@ pub(super) struct InFlight {
     /// When its service was registered.
     pub(super) registered_at: Timestamp,
     pub(super) started: CallTicket,
-    pub(super) mark: DeliverySeq,
+    /// Set for a delivery of a message. The calls of transactions have limits of their own.
+    pub(super) limiter_ticket: Option<Ticket>,
     pub(super) is_retry: bool,
+}
+
+/// What a call has shown besides its [`CallSample`].
+#[derive(Clone, Copy, Debug)]
+pub struct CallDetails {
+    /// What it proves about its instance.
+    pub at_instance: Evidence,
+    /// What it says about the target's load.
+    pub load: LoadSignal,
+    /// See [`CallContext::awaits_earlier_call`](hub_core::breaker::CallContext::awaits_earlier_call).
+    pub awaits_earlier_call: bool,
+}
+
+impl CallDetails {
+    const fn of(call: &CallSample) -> Self {
+        Self {
+            at_instance: call.evidence.at_instance(),
+            load: LoadSignal::Unknown,
+            awaits_earlier_call: false,
+        }
+    }
 }
 
 impl CallGuard {
     pub(super) const fn new(shared: Arc<Shared>, service: ServiceName, in_flight: InFlight) -> Self {
         Self { shared, service, in_flight: Some(in_flight), instance_call: OnceLock::new() }
+    }
+
+    /// Counts the call towards the target's adaptive limit, of which `load` is in use.
+    pub fn count_towards_limit(&mut self, service: &Service, load: u16) {
+        if let Some(in_flight) = &mut self.in_flight {
+            let ticket =
+                self.shared.with(service, |_, target, context| target.limiter.begin(load, context.now));
+            in_flight.limiter_ticket = Some(ticket);
+        }
     }
 
     /// The time limit of a probe; `None` for other deliveries.
@@ -66,14 +97,13 @@ impl CallGuard {
 
     /// Records the result. Returns when the message may be tried again, if the target's other messages should go first.
     pub fn finish(self, call: &CallSample) -> Option<Timestamp> {
-        self.finish_at(call, call.evidence.at_instance())
+        self.finish_with(call, CallDetails::of(call))
     }
 
-    /// The same, if the result says something else about the instance than about the whole target.
-    pub fn finish_at(mut self, call: &CallSample, at_instance: Evidence) -> Option<Timestamp> {
+    /// The same, with all that the call has shown.
+    pub fn finish_with(mut self, call: &CallSample, details: CallDetails) -> Option<Timestamp> {
         let in_flight = self.in_flight.take()?;
-        let instance_call = self.instance_call.get().map(|instance_call| (instance_call, at_instance));
-        self.shared.finish(&self.service, &in_flight, instance_call, call)
+        self.shared.finish(&self.service, &in_flight, self.instance_call.get(), call, details)
     }
 
     /// Records the result of a call that repeats one whose failure was counted. If it fails as well, that counts only for the
@@ -83,7 +113,7 @@ impl CallGuard {
             self.in_flight.as_ref().is_some_and(|in_flight| in_flight.started.permit == CallPermit::Normal);
         let is_counted = !is_normal || call.evidence == Evidence::Success;
         let evidence = if is_counted { call.evidence } else { Evidence::NotCounted };
-        self.finish_at(&CallSample { evidence, ..*call }, call.evidence.at_instance())
+        self.finish_with(&CallSample { evidence, ..*call }, CallDetails::of(call))
     }
 }
 

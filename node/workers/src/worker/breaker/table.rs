@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{
-    CallPermit, CallSample, Config, Gate, LocalBreaker, NextReport, Phase, ProbeOutcome, Record, Refused,
-    Report,
+    CallContext, CallPermit, CallSample, Config, Gate, LocalBreaker, NextReport, Phase, ProbeOutcome, Record,
+    Refused, Report,
 };
+use hub_core::concurrency::{Bounds, Limiter, LoadSignal};
 use hub_core::control::{Formats, State};
-use hub_core::delivery::Evidence;
-use hub_core::fairness::{AdaptiveConcurrency, LoadSignal, RetryBudget};
+use hub_core::delivery::{Evidence, RetryBudget};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::{
     Cooldown, EjectionChange, InstanceCall, InstanceLoad, OutlierDetector, PickOptions, random_instance,
@@ -23,7 +23,7 @@ use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::guard::{CallGuard, InFlight};
+use super::guard::{CallDetails, CallGuard, InFlight};
 use super::metrics::Metrics;
 use crate::worker::Registry;
 
@@ -31,6 +31,10 @@ use crate::worker::Registry;
 const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of reports in one command.
 const MAX_REPORTS: usize = 1_000;
+/// A target that is quicker than this soon has a free worker, so the calls of other nodes do not explain its 503s.
+const QUICK_LATENCY: Duration = Duration::from_millis(100);
+/// However quick a target is, its calls count as stalled only after this time.
+const MIN_STALL_TIME: Duration = Duration::from_secs(1);
 
 /// The interface of the breakers for deliveries. Cheap to clone.
 #[derive(Clone)]
@@ -43,6 +47,12 @@ pub struct ConcurrencyLimit {
     pub gate: Gate,
     /// Maximum number of deliveries in progress.
     pub max: u16,
+    /// Whether that is still growing towards the target's capacity.
+    pub is_ramping_up: bool,
+    /// Whether its calls have been timing out, too few of them for a verdict.
+    pub is_silent: bool,
+    /// A call that takes longer than this is stalled.
+    pub stall_after: Duration,
 }
 
 /// What to report to the cluster.
@@ -89,7 +99,9 @@ pub(super) struct Target {
     /// The last epoch of the record that was applied, and the epoch of the latest override that resumed deliveries.
     epoch: u64,
     resumed_epoch: u64,
-    concurrency: AdaptiveConcurrency,
+    pub(super) limiter: Limiter,
+    /// Whether its last success took less than [`QUICK_LATENCY`].
+    is_quick: bool,
     budget: RetryBudget,
     in_flight: u32,
     /// When this node's verdict changed, until the breaker is open.
@@ -98,17 +110,17 @@ pub(super) struct Target {
 
 impl Target {
     /// Starts afresh if the name now belongs to another service.
-    fn reset_if_replaced(&mut self, service: &Service, nanos: u64) {
+    fn reset_if_replaced(&mut self, service: &Service, bounds: Bounds, nanos: u64) {
         if self.registered_at != service.created_at {
-            let fresh = Self::new(service.created_at, service.delivery.max_concurrency, nanos);
+            let fresh = Self::new(service.created_at, bounds, nanos);
             *self = Self { in_flight: self.in_flight, ..fresh };
         }
     }
 
-    fn new(registered_at: Timestamp, ceiling: u16, nanos: u64) -> Self {
+    fn new(registered_at: Timestamp, bounds: Bounds, nanos: u64) -> Self {
         let budget = RetryBudget::new(1, nanos);
         let local = LocalBreaker::default();
-        let concurrency = AdaptiveConcurrency::new(ceiling);
+        let limiter = Limiter::new(bounds);
         let outliers = OutlierDetector::default();
         Self {
             registered_at,
@@ -117,22 +129,33 @@ impl Target {
             has_multiple_instances: false,
             epoch: 0,
             resumed_epoch: 0,
-            concurrency,
+            limiter,
+            is_quick: false,
             budget,
             in_flight: 0,
             vote_changed_at: None,
         }
     }
 
-    /// The most deliveries in progress that the slow start and the adaptive limit allow.
-    fn max_concurrency(&self) -> u16 {
-        self.local.limit().unwrap_or(u16::MAX).min(self.concurrency.limit())
+    /// What a call proves for the breaker. A 503 proves no outage if earlier calls, or those of other nodes, may occupy all workers.
+    fn weigh(
+        &self,
+        evidence: Evidence,
+        permit: CallPermit,
+        details: CallDetails,
+        context: &TargetContext<'_>,
+    ) -> Evidence {
+        let is_shared = context.nodes > 1 && !matches!(permit, CallPermit::Probe { .. });
+        let may_be_full = details.awaits_earlier_call || (is_shared && !self.is_quick);
+
+        if details.load == LoadSignal::Rejected && may_be_full { Evidence::Ambiguous } else { evidence }
     }
 
     /// Applies the current record and the service's current instances.
     fn sync(&mut self, record: Option<&Record>, service: Option<&Service>, now: Timestamp) {
         if self.local.sync(record, now) {
             self.outliers.expedite_trials(now);
+            self.limiter.restart(1);
         }
         if let Some(record) = record.filter(|record| record.epoch != self.epoch) {
             self.epoch = record.epoch;
@@ -185,6 +208,13 @@ impl Handle {
         self.0.with(service, Shared::limit)
     }
 
+    /// The adaptive limit of each target that this node has called.
+    #[must_use]
+    pub fn adaptive_limits(&self) -> Vec<(ServiceName, u16)> {
+        let table = self.0.table.lock();
+        table.targets.iter().map(|(name, target)| (name.clone(), target.limiter.limit())).collect()
+    }
+
     /// Begins a delivery if its target may be called. `is_retry`: whether the message was attempted before.
     #[must_use]
     pub fn try_acquire(&self, service: &Service, is_retry: bool) -> Option<CallGuard> {
@@ -192,17 +222,8 @@ impl Handle {
             let Gate::Allow(permit) = shared.limit(target, context).gate else { return None };
 
             target.in_flight += 1;
-            if !is_retry {
-                target.budget.first_attempt(shared.nanos());
-            }
-
             let started = target.local.begin(permit, &context.config, context.now);
-            Some(InFlight {
-                registered_at: target.registered_at,
-                started,
-                mark: target.concurrency.begin(),
-                is_retry,
-            })
+            Some(InFlight { registered_at: target.registered_at, started, limiter_ticket: None, is_retry })
         });
 
         if in_flight.is_none() {
@@ -211,8 +232,8 @@ impl Handle {
         in_flight.map(|in_flight| CallGuard::new(self.shared(), service.name.clone(), in_flight))
     }
 
-    /// How many calls at a time the target may get right after its breaker has closed; `None` if that was longer ago than the
-    /// breaker's `reset_timeout`. Messages can wait, so their slow start lasts until enough of them have arrived.
+    /// How many calls at a time a participant may get right after its breaker has closed; `None` if that was longer ago than the
+    /// breaker's `reset_timeout`.
     #[must_use]
     pub fn slow_start(&self, service: &Service) -> Option<u16> {
         self.0.with(service, |_, target, context| {
@@ -227,10 +248,8 @@ impl Handle {
     /// Reserves a retry in the budget. Returns how long it has to wait at least, because of the target's other retries.
     #[must_use]
     pub fn reserve_retry(&self, service: &Service) -> Duration {
-        let nodes = if self.0.all_deliver { self.0.registry.borrow().members.len() } else { 1 };
-        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-        let wait = self.0.with(service, |shared, target, _| {
-            target.budget.set_node_count(nodes, shared.nanos());
+        let wait = self.0.with(service, |shared, target, context| {
+            target.budget.set_node_count(context.nodes.into(), shared.nanos());
             target.budget.reserve(shared.nanos())
         });
         Duration::from_nanos(wait)
@@ -347,7 +366,7 @@ impl BreakerView for Handle {
             verdict: unhealthy.map(|unhealthy| unhealthy.cause),
             since: unhealthy.map(|unhealthy| unhealthy.since),
             window: target.local.window().summary(&config, now),
-            limit: target.max_concurrency(),
+            limit: target.limiter.limit(),
             cooldowns: target.outliers.cooldowns(now).map(|(id, cooldown)| (id.clone(), cooldown)).collect(),
             cooldown: registered.and_then(|service| target.outliers.cooldown(service, now)),
         })
@@ -359,7 +378,21 @@ pub(super) struct TargetContext<'a> {
     record: Option<&'a Record>,
     defaults: &'a Config,
     config: Config,
-    now: Timestamp,
+    /// How many nodes deliver.
+    nodes: u16,
+    pub(super) now: Timestamp,
+}
+
+impl TargetContext<'_> {
+    fn bounds(&self, service: &Service) -> Bounds {
+        // A queue of the hub's own making must not open the breaker by `slow_ms` either.
+        let timeout_ms = service.delivery.timeout_ms.min(self.config.slow_ms.unwrap_or(u32::MAX));
+        Bounds {
+            ceiling: service.delivery.max_concurrency,
+            timeout: Duration::from_millis(timeout_ms.into()),
+            nodes: self.nodes,
+        }
+    }
 }
 
 impl Shared {
@@ -392,13 +425,14 @@ impl Shared {
         inspect: impl FnOnce(&Self, &mut Target, &TargetContext<'_>) -> T,
     ) -> T {
         let state = self.registry.borrow();
-        let ceiling = service.delivery.max_concurrency;
         let mut table = self.table.lock();
         let context = self.context(&state, &service.name);
+        let bounds = context.bounds(service);
+
         let target = table.targets.entry(service.name.clone());
-        let target = target.or_insert_with(|| Target::new(service.created_at, ceiling, self.nanos()));
-        target.reset_if_replaced(service, self.nanos());
-        target.concurrency.set_ceiling(ceiling);
+        let target = target.or_insert_with(|| Target::new(service.created_at, bounds, self.nanos()));
+        target.reset_if_replaced(service, bounds, self.nanos());
+        target.limiter.sync(bounds, context.now);
         target.sync(context.record, Some(service), context.now);
         inspect(self, target, &context)
     }
@@ -407,23 +441,39 @@ impl Shared {
         let record = state.breakers.get(service).map(|record| &**record);
         let defaults = state.base_breaker_config(service);
         let config = record.map_or(*defaults, |record| record.settings(defaults));
-        TargetContext { record, defaults, config, now: self.clock.now() }
+        let nodes = if self.all_deliver { u16::try_from(state.members.len()).unwrap_or(u16::MAX) } else { 1 };
+        TargetContext { record, defaults, config, nodes, now: self.clock.now() }
     }
 
     fn limit(&self, target: &mut Target, context: &TargetContext<'_>) -> ConcurrencyLimit {
         let gate =
             target.local.gate(context.record, self.me, self.has_quorum(), context.defaults, context.now);
-        let max = if matches!(gate, Gate::Allow(CallPermit::Normal)) { target.max_concurrency() } else { 1 };
-        ConcurrencyLimit { gate, max }
+        let missing_timeouts = target.local.missing_timeouts(&context.config);
+        let max = match gate {
+            Gate::Allow(CallPermit::Normal) => target.limiter.limit().max(missing_timeouts.unwrap_or(1)),
+            _ => 1,
+        };
+
+        // Not by the mean: a slow type of message, or a call that waits for a worker, has not stalled.
+        let stall_after =
+            target.limiter.peak_latency().map_or(Duration::MAX, |peak| (peak * 2).max(MIN_STALL_TIME));
+        ConcurrencyLimit {
+            gate,
+            max,
+            is_ramping_up: target.limiter.is_ramping_up(),
+            is_silent: missing_timeouts.is_some(),
+            stall_after,
+        }
     }
 
-    /// Records the end of a delivery. `instance_call`: the instance, if one was chosen, and what the result says about it.
+    /// Records the end of a delivery. `instance_call`: the instance, if one was chosen.
     pub(super) fn finish(
         &self,
         service: &ServiceName,
         in_flight: &InFlight,
-        instance_call: Option<(&InstanceCall, Evidence)>,
+        instance_call: Option<&InstanceCall>,
         call: &CallSample,
+        details: CallDetails,
     ) -> Option<Timestamp> {
         let state = self.registry.borrow();
         let context = self.context(&state, service);
@@ -435,19 +485,37 @@ impl Shared {
             return None;
         }
         target.sync(context.record, registered, context.now);
+
         let DeliveryEffects { has_healthy_instance, load_signal, transition } =
-            finish_at_instance(target, registered.zip(instance_call), call, &context);
-        // While another instance works, the service does not wait for the one that asked for a cooldown.
-        let call = &CallSample { retry_after: call.retry_after.filter(|_| !has_healthy_instance), ..*call };
-        target.concurrency.finish(in_flight.mark, target.in_flight, load_signal);
+            finish_at_instance(target, registered.zip(instance_call), call, details, &context);
         target.in_flight = target.in_flight.saturating_sub(1);
-        let finished = target.local.finish_among(
-            in_flight.started,
-            call,
-            &context.config,
-            context.now,
+        if let Some(ticket) = in_flight.limiter_ticket {
+            target.limiter.finish(ticket, load_signal, context.now);
+        }
+        if let LoadSignal::Completed(took) = details.load {
+            target.is_quick = took < QUICK_LATENCY;
+        }
+        // At the end of the call: thousands that begin together would overflow the budget before any of them needs it.
+        if !in_flight.is_retry {
+            target.budget.first_attempt(self.nanos());
+        }
+
+        let evidence = target.weigh(call.evidence, in_flight.started.permit, details, &context);
+        // While another instance works, the service does not wait for the one that asked for a cooldown.
+        let call = &CallSample {
+            evidence,
+            retry_after: call.retry_after.filter(|_| !has_healthy_instance),
+            ..*call
+        };
+        let call_context = CallContext {
             has_healthy_instance,
-        );
+            awaits_earlier_call: details.awaits_earlier_call,
+            is_timeout: details.load == LoadSignal::TimedOut,
+            peak_latency: target.limiter.peak_latency().unwrap_or_default(),
+            has_peers: context.nodes > 1 && in_flight.limiter_ticket.is_some(),
+        };
+        let finished =
+            target.local.finish_with(in_flight.started, call, &context.config, context.now, call_context);
         match finished.verdict_change {
             Some(true) => target.vote_changed_at = Some(self.clock.instant()),
             Some(false) => target.vote_changed_at = None,
@@ -458,7 +526,8 @@ impl Shared {
         let others_first =
             target.local.failed_probe_retry_at(permit, call, whose, context.defaults, context.now);
         drop((table, state));
-        log_transition(service, instance_call.map(|(instance_call, _)| instance_call), transition);
+
+        log_transition(service, instance_call, transition);
         if let Some((_, outcome)) = finished.probe_outcome {
             self.metrics.probed(outcome);
         }
@@ -484,6 +553,9 @@ impl Shared {
         target.in_flight = target.in_flight.saturating_sub(1);
         if target.registered_at == in_flight.registered_at {
             target.local.cancel(in_flight.started);
+            if let Some(ticket) = in_flight.limiter_ticket {
+                target.limiter.finish(ticket, LoadSignal::Unknown, self.clock.now());
+            }
             if let Some(instance_call) = instance_call {
                 target.outliers.cancel(instance_call);
             }
@@ -525,7 +597,8 @@ impl Shared {
             let record = state.breakers.get(service).map(|record| &**record);
             let registered = state.services.get(service).map(|service| &**service);
             if let Some(service) = registered {
-                target.reset_if_replaced(service, self.nanos());
+                let bounds = self.context(state, &service.name).bounds(service);
+                target.reset_if_replaced(service, bounds, self.nanos());
             }
             target.sync(record, registered, now);
             if record.is_none() && target.local.unhealthy().is_none() {
@@ -597,27 +670,36 @@ struct DeliveryEffects {
 /// Records a finished delivery at the chosen instance.
 fn finish_at_instance(
     target: &mut Target,
-    called: Option<(&Service, (&InstanceCall, Evidence))>,
+    called: Option<(&Service, &InstanceCall)>,
     call: &CallSample,
+    details: CallDetails,
     context: &TargetContext<'_>,
 ) -> DeliveryEffects {
-    let slow = context.config.is_slow(call.took);
-    let load_signal = LoadSignal::from_evidence(call.evidence, slow);
-    let Some((service, (instance_call, at_instance))) = called else {
-        return DeliveryEffects { has_healthy_instance: false, load_signal, transition: None };
+    let Some((service, instance_call)) = called else {
+        return DeliveryEffects { has_healthy_instance: false, load_signal: details.load, transition: None };
     };
-    let instance_sample = CallSample { evidence: at_instance, ..*call };
+    // An instance that rejects this call while it works on others may only be at its capacity.
+    let is_full = details.load == LoadSignal::Rejected && details.awaits_earlier_call;
+    let evidence = if is_full { Evidence::NotCounted } else { details.at_instance };
+    let instance_sample = CallSample { evidence, ..*call };
     let transition =
         target.outliers.finish(service, instance_call, &instance_sample, &context.config, context.now);
     let has_healthy_instance = target.outliers.any_healthy(service, &context.config);
-    // The repeated failure of one instance says nothing about the load of the others.
+
     let has_failed = call.evidence.at_instance() == Evidence::Failure;
-    let is_its_own = has_healthy_instance && has_failed && target.outliers.is_failing(instance_call);
-    DeliveryEffects {
-        has_healthy_instance,
-        load_signal: if is_its_own { LoadSignal::Unknown } else { load_signal },
-        transition,
-    }
+    let throttles_alone =
+        || target.outliers.cooldowns(context.now).all(|(id, _)| id == instance_call.instance());
+    let load_signal = match details.load {
+        // A message that always hangs must not lower the limit with each of its retries.
+        _ if call.evidence == Evidence::Repeated => LoadSignal::Unknown,
+        signal if !has_healthy_instance => signal,
+        // The repeated failure of one instance says nothing about the load of the others.
+        _ if has_failed && target.outliers.is_failing(instance_call) => LoadSignal::Unknown,
+        // Its cooldown does not stop the calls to the others.
+        LoadSignal::Throttled if throttles_alone() => LoadSignal::Unknown,
+        signal => signal,
+    };
+    DeliveryEffects { has_healthy_instance, load_signal, transition }
 }
 
 /// Logs that an instance began to fail, or works again.

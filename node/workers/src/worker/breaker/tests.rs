@@ -21,6 +21,11 @@ use crate::clock::HubClock;
 use crate::worker::Registry;
 use crate::worker::delivery::tests::service;
 
+/// Whether the node has a report for the cluster, which would open a breaker.
+pub(crate) fn has_report(handle: &Handle, state: &hub_core::control::State) -> bool {
+    !handle.shared().collect_reports(state, true).reports.is_empty()
+}
+
 /// A handle without a worker: this node decides on its own.
 pub(crate) fn handle(registry: Registry, clock: Arc<dyn Clock>) -> Handle {
     let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();

@@ -171,7 +171,7 @@ impl ConsumerManager {
             let take = Take {
                 target,
                 count: MAX_EXHAUSTED_PER_SCAN,
-                max_bytes: u64::MAX,
+                max_bytes: MAX_RECEIVED_BYTES,
                 lease: EXHAUSTED_SCAN_INTERVAL,
             };
             let taken =
@@ -206,13 +206,19 @@ impl ConsumerManager {
 #[async_trait]
 impl Consumers for ConsumerManager {
     async fn receive(&self, receive: Receive<'_>) -> Result<Vec<Claimed>, StoreError> {
-        let Receive { target, count, lease, timeout, mut wait } = receive;
+        let Receive { target, count, lease, timeout, is_long_poll, mut wait } = receive;
         let take = Take { target, count, max_bytes: MAX_RECEIVED_BYTES, lease };
         let consumer = self.waiting.register(&take.target);
+        let clock = &self.ports.clock;
+
+        let mut should_take = !is_long_poll || consumer.should_take(clock.instant());
         loop {
             self.ports.stats.note_poll(&take.target);
-            if let Some(service) = self.receiving_service(&take.target) {
-                let leased = self.take(&service, &take, self.ports.clock.instant() + timeout).await?;
+            if should_take && let Some(service) = self.receiving_service(&take.target) {
+                let taken = self.take(&service, &take, clock.instant() + timeout).await;
+                consumer.on_taken(taken.as_ref().is_ok_and(Vec::is_empty), clock.instant());
+
+                let leased = taken?;
                 if leased.len() >= count as usize {
                     // More may be due.
                     self.waiting.on_due(&take.target);
@@ -225,7 +231,7 @@ impl Consumers for ConsumerManager {
             tokio::select! {
                 biased;
                 () = &mut wait => return Ok(Vec::new()),
-                () = consumer.woken() => {}
+                () = consumer.woken() => should_take = true,
             }
         }
     }

@@ -77,6 +77,7 @@ impl Harness {
                 count: 1,
                 lease: LEASE,
                 timeout: LEASE,
+                is_long_poll: true,
                 wait,
             })
             .await

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{self, CallSubject};
+use hub_core::concurrency::LoadSignal;
 use hub_core::delivery::{
     Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, SettleOutcome,
     Settlement, TargetResponse, TransportError,
@@ -31,7 +32,7 @@ use super::gone::{GoneReporter, GoneScope};
 use super::metrics::Metrics;
 use super::shared::{InstanceGuard, Shared, SlotGuard};
 use super::slots::ResponseSummary;
-use crate::worker::breaker::CallGuard;
+use crate::worker::breaker::{CallDetails, CallGuard};
 use crate::worker::dead_letter_log::DeadLetterEvent;
 
 /// After a fault of the hub itself (name server down, address not allowed, out of file handles), this node does not call the
@@ -79,9 +80,13 @@ struct PreparedAttempt {
 
 impl AttemptRunner {
     /// Attempts one claimed message and passes the result to the settler. The slot is free as soon as the target has answered.
-    pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard) {
+    /// `load` is how much of the target's limit is in use.
+    pub(super) async fn run(self: Arc<Self>, claimed: Claimed, slot: SlotGuard, load: u16) {
         let mut settlement = match self.prepare(&claimed, &slot) {
-            Ok((prepared, guard)) => self.attempt(&claimed, &slot, prepared, guard).await,
+            Ok((prepared, mut guard)) => {
+                guard.count_towards_limit(&prepared.service, load);
+                self.attempt(&claimed, &slot, prepared, guard).await
+            }
             Err(NotStarted::Expired) => Settlement::without_attempt(claimed.claim, SettleOutcome::Expired),
             Err(NotStarted::Exhausted) => self.exhaust(claimed.claim, slot.target(), claimed.last_error),
             Err(NotStarted::Withheld(settlement)) => {
@@ -217,8 +222,12 @@ impl AttemptRunner {
             }
             _ => {}
         }
+
+        let is_server_error = matches!(&result, Some(Ok(full)) if full.response.status >= 500);
+        let awaits_earlier_call =
+            instance_guard.is_some_and(|guard| is_server_error && guard.has_earlier_call(&prepared.service));
         match result {
-            Some(result) => self.complete(claimed, prepared, guard, result, took),
+            Some(result) => self.complete(claimed, prepared, guard, result, took, awaits_earlier_call),
             None if maybe_sent => self.complete_cancelled(claimed, prepared, took),
             None => {
                 self.metrics.released.inc();
@@ -381,6 +390,7 @@ impl AttemptRunner {
         guard: Option<CallGuard>,
         result: Result<FullResponse, TransportError>,
         took: Duration,
+        awaits_earlier_call: bool,
     ) -> Settlement {
         let is_whole =
             |full: &&FullResponse| claimed.message.keeps_reply() && full.body_end == BodyEnd::Complete;
@@ -403,14 +413,19 @@ impl AttemptRunner {
         {
             classified = self.attribute(classified, claimed, &prepared.service, guard, now);
         }
+
         // A 410 pauses the service, and must not pass for a success after the service is resumed.
         let is_counted = !is_test && classified.outcome != Outcome::Gone;
         let evidence = |observed| if is_counted { observed } else { Evidence::NotCounted };
         let call = breaker::CallSample::new(evidence(classified.evidence), took, requested_delay, policy);
-        let after_others = guard.and_then(|guard| guard.finish_at(&call, evidence(classified.at_instance)));
+        let load = LoadSignal::new(&target_response, call.evidence, took);
+        let details =
+            CallDetails { at_instance: evidence(classified.at_instance), load, awaits_earlier_call };
+        let after_others = guard.and_then(|guard| guard.finish_with(&call, details));
         if !is_test {
             self.apply_cooldown(&prepared, &classified, now);
         }
+
         let mut honours_retry_after = false;
         let outcome = match classified.outcome {
             Outcome::Deferred { until } if !is_test => {

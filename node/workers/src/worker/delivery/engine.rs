@@ -1,13 +1,14 @@
 //! The delivery loop: claims due messages and starts their attempts. It sleeps until something happens.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
 use hub_core::breaker::{CallPermit, Gate};
+use hub_core::concurrency::Bottleneck;
 use hub_core::control::State;
 use hub_core::delivery::Admission;
 use hub_core::id::ServiceName;
@@ -15,13 +16,16 @@ use hub_core::limit::{DemandResult, LimitRequest};
 use hub_core::port::{CacheError, Claimed, DeliveryQueue, FreeSlots, QueueSignal, SharedCache, StoreError};
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
+use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::allowance::Allowance;
 use super::attempt::AttemptRunner;
 use super::permits::{self, PermitDecision};
+use super::sampler::{SAMPLE_INTERVAL, Sampler};
 use super::shared::{Shared, SlotGuard};
-use super::slots::SlotTable;
+use crate::worker::breaker::ConcurrencyLimit;
 use crate::worker::failure_log::log_failure;
 
 /// Time limit for a call to the queue.
@@ -41,11 +45,26 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// Maximum number of messages in one claim.
 const MAX_CLAIM_SIZE: u32 = 1_000;
+/// The bounds of the bytes in one claim. All targets share it, so large messages must not make it slow.
+const MAX_CLAIM_BYTES: u64 = 4 << 20;
+const MIN_CLAIM_BYTES: u64 = 64 << 10;
+/// After a claim that has taken this long, the next asks for fewer bytes: the link to the store may be slow.
+const SLOW_CLAIM: Duration = Duration::from_secs(1);
+
+/// One target's part of a claim in progress.
+struct ClaimPart {
+    want: FreeSlots,
+    slots: SlotGuard,
+    /// How many messages of the target had a slot before.
+    load: u32,
+    /// Why it does not ask for more.
+    bottleneck: Option<Bottleneck>,
+}
 
 /// The result of a call to the queue or the cache.
 enum Completion {
-    Claimed { slots: Vec<SlotGuard>, result: Result<Vec<Claimed>, StoreError> },
-    ClaimedOne { slot: SlotGuard, result: Result<Vec<Claimed>, StoreError> },
+    Claimed { parts: Vec<ClaimPart>, started: Instant, result: Result<Vec<Claimed>, StoreError> },
+    ClaimedOne { part: ClaimPart, result: Result<Vec<Claimed>, StoreError> },
     Due(Result<(Vec<ServiceName>, Option<Timestamp>), StoreError>),
     PermitsFetched { target: ServiceName, permits: u32, result: Result<DemandResult, CacheError> },
 }
@@ -62,6 +81,8 @@ pub(super) struct Engine {
     is_leader: bool,
     /// A claim is in progress. The next one takes everything that becomes due meanwhile.
     claiming: bool,
+    /// The most bytes that the next claim asks for.
+    claim_bytes: u64,
     /// The queue is being asked for due messages.
     polling: bool,
     /// When the queue was last asked.
@@ -71,6 +92,7 @@ pub(super) struct Engine {
     /// The target that was served last. The next round over the waiting targets starts after it.
     last_served: Option<ServiceName>,
     parked: Parked,
+    sampler: Sampler,
 }
 
 impl Engine {
@@ -89,11 +111,13 @@ impl Engine {
             calls: FuturesUnordered::new(),
             is_leader: false,
             claiming: false,
+            claim_bytes: MAX_CLAIM_BYTES,
             polling: false,
             polled_at: Timestamp::EPOCH,
             due_targets: HashSet::new(),
             last_served: None,
             parked: Parked::default(),
+            sampler: Sampler::default(),
         }
     }
 
@@ -108,6 +132,9 @@ impl Engine {
         let services = registry.borrow().services.len();
         shared.set_service_count(services);
 
+        let mut samples = tokio::time::interval(SAMPLE_INTERVAL);
+        samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let draining = drain.is_cancelled();
             self.shared.set_delivering(self.is_leader && !draining);
@@ -121,6 +148,10 @@ impl Engine {
                 biased;
                 () = abort.cancelled() => break,
                 () = drain.cancelled(), if !draining => {}
+                _ = samples.tick() => {
+                    shared.table.lock().reclaim_all(shared.clock.instant());
+                    self.sampler.sample(&shared, &self.runner.metrics, &self.runner.stats);
+                }
                 Some(completion) = self.calls.next(), if !self.calls.is_empty() => self.on_completion(completion),
                 Some(signal) = signals.next() => self.on_signal(signal),
                 () = shared.wake.notified() => {}
@@ -154,7 +185,7 @@ impl Engine {
 
                 for claimed in list {
                     let slot = SlotGuard::start_reserved(&self.shared, &claimed.message.target);
-                    self.start(claimed, slot);
+                    self.start(claimed, slot, 0);
                 }
             }
             QueueSignal::Due(target) => self.shared.set_waiting(target),
@@ -178,10 +209,12 @@ impl Engine {
         }
     }
 
-    /// Starts an attempt, or releases the claim if this node no longer delivers.
-    fn start(&self, claimed: Claimed, guard: SlotGuard) {
+    /// Starts an attempt, or releases the claim if this node no longer delivers. `claimed_load` is the target's load with all
+    /// messages of the same claim: it counts even if calls have ended while the claim was in progress.
+    fn start(&self, claimed: Claimed, mut slot: SlotGuard, claimed_load: u32) {
         if self.shared.is_delivering() {
-            self.attempts.spawn(Arc::clone(&self.runner).run(claimed, guard));
+            let load = u16::try_from(slot.assign(&claimed.message).max(claimed_load)).unwrap_or(u16::MAX);
+            self.attempts.spawn(Arc::clone(&self.runner).run(claimed, slot, load));
         } else {
             self.runner.release(claimed);
         }
@@ -189,11 +222,15 @@ impl Engine {
 
     fn on_completion(&mut self, completion: Completion) {
         match completion {
-            Completion::Claimed { slots, result } => {
+            Completion::Claimed { parts, started, result } => {
+                let is_slow = self.shared.clock.instant().saturating_duration_since(started) >= SLOW_CLAIM;
+                let claim_bytes = if is_slow { self.claim_bytes / 4 } else { self.claim_bytes * 2 };
+                self.claim_bytes = claim_bytes.clamp(MIN_CLAIM_BYTES, MAX_CLAIM_BYTES);
+
                 self.claiming = false;
-                self.on_claimed(slots, result);
+                self.on_claimed(parts, result);
             }
-            Completion::ClaimedOne { slot, result } => self.on_claimed(vec![slot], result),
+            Completion::ClaimedOne { part, result } => self.on_claimed(vec![part], result),
             Completion::PermitsFetched { target, permits, result } => {
                 self.shared.limiter.on_fetched(&target, permits, result, self.shared.clock.now());
             }
@@ -217,46 +254,60 @@ impl Engine {
         }
     }
 
-    /// Starts attempts for the claimed messages. `slots` are those taken for the request.
-    fn on_claimed(&mut self, mut slots: Vec<SlotGuard>, result: Result<Vec<Claimed>, StoreError>) {
-        match result {
-            Ok(list) => {
-                self.runner.metrics.claimed(list.len());
-                self.shared.pending_results.on_granted(list.len(), self.shared.clock.now());
-
-                let served: HashSet<_> = list.iter().map(|claimed| claimed.message.target.clone()).collect();
-                for claimed in list {
-                    // A claim that was not requested exists all the same, so it gets an extra slot.
-                    let slot = slots
-                        .iter_mut()
-                        .find(|guard| guard.target() == &claimed.message.target)
-                        .and_then(SlotGuard::split)
-                        .unwrap_or_else(|| SlotGuard::take_extra(&self.shared, &claimed.message.target));
-                    self.start(claimed, slot);
-                }
-
-                for guard in &slots {
-                    self.shared.limiter.release(guard.target(), guard.count());
-                    if guard.count() == 0 {
-                        // The queue granted everything that was requested, so there may be more.
-                        self.mark_waiting(guard.target());
-                    } else if self.due_targets.remove(guard.target()) {
-                        // No due message is left: ask when the next one becomes due. If none was granted at all, another node may
-                        // be taking them, so ask later.
-                        let now = self.shared.clock.now();
-                        let poll_at =
-                            if served.contains(guard.target()) { now } else { now.plus(EMPTY_CLAIM_BACKOFF) };
-                        self.shared.due_at(poll_at);
-                    }
-                }
-            }
+    /// Starts attempts for the claimed messages, and notes which targets may have more.
+    fn on_claimed(&mut self, parts: Vec<ClaimPart>, result: Result<Vec<Claimed>, StoreError>) {
+        let list = match result {
+            Ok(list) => list,
             Err(error) => {
                 log_failure!(%error, "nothing was claimed");
-                for guard in &slots {
-                    self.shared.limiter.release(guard.target(), guard.count());
-                    self.mark_waiting(guard.target());
+                for ClaimPart { want, .. } in &parts {
+                    self.shared.limiter.release(&want.target, want.count);
+                    self.mark_waiting(&want.target);
                 }
+                return;
             }
+        };
+        let now = self.shared.clock.now();
+        self.runner.metrics.claimed(list.len());
+        self.shared.pending_results.on_granted(list.len(), now);
+
+        let truncated = FreeSlots::truncated(&wants(&parts), &list);
+        if let Some(last) = list.last().filter(|_| truncated.len() == parts.len()) {
+            // The claim may have ended before it reached all its targets. Those go first in the next one.
+            self.last_served = Some(last.message.target.clone());
+        }
+
+        let mut by_target = HashMap::<_, Vec<_>>::new();
+        for claimed in list {
+            by_target.entry(claimed.message.target.clone()).or_default().push(claimed);
+        }
+
+        for ClaimPart { want: FreeSlots { target, .. }, mut slots, load, bottleneck } in parts {
+            let granted = by_target.remove(&target).unwrap_or_default();
+            let count = u32::try_from(granted.len()).unwrap_or(u32::MAX);
+            for claimed in granted {
+                let slot = slots.split().unwrap_or_else(|| SlotGuard::take_extra(&self.shared, &target));
+                self.start(claimed, slot, load.saturating_add(count));
+            }
+
+            self.shared.limiter.release(&target, slots.count());
+            if slots.count() == 0 {
+                // The queue granted everything that was requested, so there may be more.
+                self.sampler.note(&target, bottleneck);
+                self.mark_waiting(&target);
+            } else if truncated.contains(&target) {
+                self.mark_waiting(&target);
+            } else if self.due_targets.remove(&target) {
+                // No due message is left: ask when the next one becomes due. If none was granted at all, another node may be
+                // taking them, so ask later.
+                self.shared.due_at(if count > 0 { now } else { now.plus(EMPTY_CLAIM_BACKOFF) });
+            }
+        }
+
+        // A claim that was not requested exists all the same, so it gets an extra slot.
+        for claimed in by_target.into_values().flatten() {
+            let slot = SlotGuard::take_extra(&self.shared, &claimed.message.target);
+            self.start(claimed, slot, 0);
         }
     }
 
@@ -284,9 +335,9 @@ impl Engine {
             return wait.min(IDLE_TIMEOUT);
         }
 
-        let (wants, slots, retry_at) = self.choose_claims(now);
-        if !wants.is_empty() {
-            self.claim(wants, slots);
+        let (parts, retry_at) = self.choose_claims(now);
+        if !parts.is_empty() {
+            self.claim(parts);
         }
 
         // An overdue retry must not make the loop spin.
@@ -337,24 +388,30 @@ impl Engine {
         Duration::MAX
     }
 
-    fn claim(&mut self, wants: Vec<FreeSlots>, slots: Vec<SlotGuard>) {
+    fn claim(&mut self, mut parts: Vec<ClaimPart>) {
+        let bytes_each = self.claim_bytes / parts.len() as u64;
+        for ClaimPart { want, .. } in &mut parts {
+            want.max_bytes = want.max_bytes.min(bytes_each);
+        }
+
         self.claiming = true;
         let queue = Arc::clone(&self.queue);
-        let deadline = self.shared.clock.instant() + QUEUE_TIMEOUT;
+        let started = self.shared.clock.instant();
         self.calls.push(
             async move {
-                let result = queue.claim(wants, deadline).await;
+                let result = queue.claim(wants(&parts), started + QUEUE_TIMEOUT).await;
                 if result.is_err() {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Completion::Claimed { slots, result }
+                Completion::Claimed { parts, started, result }
             }
             .boxed(),
         );
     }
 
     /// Claims one message that has not failed yet or, if there is none, the next in order.
-    fn claim_probe(&self, want: FreeSlots, slot: SlotGuard) {
+    fn claim_probe(&self, part: ClaimPart) {
+        let want = part.want.clone();
         let queue = Arc::clone(&self.queue);
         let deadline = self.shared.clock.instant() + QUEUE_TIMEOUT;
         self.calls.push(
@@ -367,7 +424,7 @@ impl Engine {
                 if result.is_err() {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Completion::ClaimedOne { slot, result }
+                Completion::ClaimedOne { part, result }
             }
             .boxed(),
         );
@@ -398,15 +455,14 @@ impl Engine {
 
     /// Chooses the claims to request, and takes slots for them. Requests those for probes itself. Also returns when to try again
     /// with the targets left out.
-    fn choose_claims(&mut self, now: Timestamp) -> (Vec<FreeSlots>, Vec<SlotGuard>, Option<Timestamp>) {
-        let mut wants = Vec::new();
-        let mut slots = Vec::new();
+    fn choose_claims(&mut self, now: Timestamp) -> (Vec<ClaimPart>, Option<Timestamp>) {
+        let mut parts = Vec::new();
         let mut retry_at = None::<Timestamp>;
         let mut remaining = MAX_CLAIM_SIZE;
 
         let waiting = self.shared.waiting_after(self.last_served.as_ref());
         for target in waiting {
-            if remaining == 0 || self.shared.is_full() {
+            if remaining == 0 {
                 break;
             }
 
@@ -430,45 +486,55 @@ impl Engine {
 
             // One lock from counting the free slots to taking them: the store reserves slots meanwhile.
             let mut table = self.shared.table.lock();
-            let allowance = Allowance::for_service(&self.shared, &mut table, &service, permit, limit);
-            let count = allowance.count().min(remaining);
-            if count == 0 {
+            let instant = self.shared.clock.instant();
+            let allowance = Allowance::for_service(&mut table, &service, permit, limit, instant);
+            let is_at_limit = permit == CallPermit::Normal && allowance.count() <= remaining;
+            let mut bottleneck = is_at_limit.then(|| table.bottleneck(&service, limit, instant));
+            let free = allowance.count().min(remaining);
+            if free == 0 {
+                self.sampler.note(&target, bottleneck);
                 // When attempts stall or an instance goes quiet, slots become available without a notification.
                 retry_at = earlier(retry_at, now.plus(STALL_POLL_INTERVAL));
                 continue;
             }
 
-            let (count, later) = self.apply_rate_limit(&service, count, now);
+            let (count, later) = self.apply_rate_limit(&service, free, now);
+            if count < free {
+                bottleneck = Some(Bottleneck::Rate);
+            }
             if let Some(until) = later {
+                self.sampler.note(&target, bottleneck);
                 retry_at = earlier(retry_at, until);
             }
             if count == 0 {
                 continue;
             }
 
+            let load = table.messages(&target);
+            let max_bytes = table.free_bytes(&target);
             table.take(&target, count);
             table.clear_waiting(&target);
             drop(table);
 
             remaining -= count;
-            let guard = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
-            let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service) };
+            let slots = SlotGuard::new(Arc::clone(&self.shared), target.clone(), count);
+            let want = FreeSlots { target: target.clone(), count, lease: Shared::lease(&service), max_bytes };
+            let part = ClaimPart { want, slots, load, bottleneck };
             if allowance == Allowance::Probe {
-                self.claim_probe(want, guard);
+                self.claim_probe(part);
             } else {
-                slots.push(guard);
-                wants.push(want);
+                parts.push(part);
             }
             self.last_served = Some(target);
         }
-        (wants, slots, retry_at)
+        (parts, retry_at)
     }
 
     /// Returns what the target's breaker lets through, and how many deliveries at a time. Requests a probe if one is due.
-    fn check_breaker(&mut self, service: &Service, now: Timestamp) -> Option<(CallPermit, u16)> {
+    fn check_breaker(&mut self, service: &Service, now: Timestamp) -> Option<(CallPermit, ConcurrencyLimit)> {
         let limit = self.shared.breakers.limit(service);
         match limit.gate {
-            Gate::Allow(permit) => Some((permit, limit.max)),
+            Gate::Allow(permit) => Some((permit, limit)),
             // If this node cannot start the probe now, another one should.
             Gate::RequestProbe { .. } if !self.shared.is_idle_with_free_slot(&service.name) => None,
             Gate::RequestProbe { epoch } => {
@@ -481,70 +547,6 @@ impl Engine {
                 self.park(&service.name, until);
                 None
             }
-        }
-    }
-}
-
-/// How many deliveries a target gets beyond its adaptive limit while all its attempts are stalled.
-const EXTRA_WHILE_STALLED: u16 = 2;
-
-/// What may be claimed for a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Allowance {
-    /// Up to this many messages, in their order.
-    InOrder(u32),
-    /// One message that shows whether the target works: if possible, one that has not failed yet.
-    Probe,
-}
-
-impl Allowance {
-    const NONE: Self = Self::InOrder(0);
-
-    /// The allowance of a service whose breaker lets `limit` deliveries through with this permit.
-    fn for_service(
-        shared: &Shared,
-        table: &mut SlotTable,
-        service: &Service,
-        permit: CallPermit,
-        limit: u16,
-    ) -> Self {
-        let target = &service.name;
-        let now = shared.clock.instant();
-        table.reclaim(target, now);
-        let max_concurrency = service.delivery.max_concurrency;
-        match permit {
-            CallPermit::Normal => {
-                let limit = table.limit(service, limit, now);
-                let free = table.free(target, limit);
-                if free > 0
-                    || !table.is_stalled(target, now)
-                    || shared.breakers.last_success(service).is_none()
-                {
-                    return Self::InOrder(free);
-                }
-                // A service that has worked answers none of its deliveries. One more shows whether their messages are the cause.
-                let limit = limit.saturating_add(EXTRA_WHILE_STALLED).min(max_concurrency);
-                Self::probe(table.free(target, limit))
-            }
-            CallPermit::Trial if table.is_stalled(target, now) => {
-                Self::probe(table.free(target, max_concurrency))
-            }
-            // Otherwise, a probe or trial must be the only delivery in progress.
-            CallPermit::Trial | CallPermit::Probe { .. } if table.holds_any(target) => Self::NONE,
-            CallPermit::Trial | CallPermit::Probe { .. } => Self::probe(table.free(target, limit)),
-        }
-    }
-
-    /// A probe, if any of `free` slots is there for it.
-    const fn probe(free: u32) -> Self {
-        if free > 0 { Self::Probe } else { Self::NONE }
-    }
-
-    /// The number of slots that it takes.
-    const fn count(self) -> u32 {
-        match self {
-            Self::InOrder(count) => count,
-            Self::Probe => 1,
         }
     }
 }
@@ -588,6 +590,10 @@ impl Parked {
         self.last_state = state;
         !is_same
     }
+}
+
+fn wants(parts: &[ClaimPart]) -> Vec<FreeSlots> {
+    parts.iter().map(|part| part.want.clone()).collect()
 }
 
 fn earlier(first: Option<Timestamp>, other: Timestamp) -> Option<Timestamp> {

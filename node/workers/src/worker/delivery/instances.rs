@@ -89,7 +89,7 @@ impl InstanceTracker {
     }
 
     /// How long an instance may take to answer before it counts as quiet in any case.
-    pub(super) fn quiet_threshold(&self) -> Duration {
+    fn quiet_threshold(&self) -> Duration {
         MIN_QUIET_TIME.max(self.mean_latency * QUIET_LATENCY_FACTOR)
     }
 }

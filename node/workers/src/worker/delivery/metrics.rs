@@ -1,11 +1,14 @@
 //! Metrics of delivery.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use hub_core::delivery::AttemptOutcome;
 use hub_core::id::ServiceName;
+use hub_core::stats::Concurrency;
+use parking_lot::Mutex;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 
 use crate::worker::labels::Labels;
@@ -37,6 +40,12 @@ pub struct Metrics {
     pub(super) settle_batch: Histogram,
     /// Slots in use.
     pub(super) slots_used: IntGauge,
+    bytes_in_flight: IntGauge,
+    service_in_flight: IntGaugeVec,
+    service_limit: IntGaugeVec,
+    service_seconds: HistogramVec,
+    /// The labels that the two gauges had at the last sample.
+    sampled: Mutex<Vec<String>>,
     labels: Labels,
 }
 
@@ -99,6 +108,30 @@ impl Metrics {
                     .buckets(vec![1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0]),
             )?,
             slots_used: IntGauge::new("hub_delivery_slots_used", "Delivery slots in use")?,
+            bytes_in_flight: IntGauge::new(
+                "hub_delivery_bytes_in_flight",
+                "Content and metadata of the messages that have a delivery slot, in bytes",
+            )?,
+            service_in_flight: IntGaugeVec::new(
+                Opts::new("hub_service_deliveries_in_flight", "Deliveries in progress, by service"),
+                &["service"],
+            )?,
+            service_limit: IntGaugeVec::new(
+                Opts::new(
+                    "hub_service_concurrency_limit",
+                    "Adaptive limit on deliveries in progress, by service",
+                ),
+                &["service"],
+            )?,
+            service_seconds: HistogramVec::new(
+                HistogramOpts::new(
+                    "hub_service_attempt_seconds",
+                    "Duration of a delivery attempt, in seconds, by service",
+                )
+                .buckets(vec![0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0]),
+                &["service"],
+            )?,
+            sampled: Mutex::default(),
             labels: Labels::new(labels),
         };
         registry.register(Box::new(metrics.deliveries.clone()))?;
@@ -114,13 +147,47 @@ impl Metrics {
         registry.register(Box::new(metrics.lost_settles.clone()))?;
         registry.register(Box::new(metrics.settle_batch.clone()))?;
         registry.register(Box::new(metrics.slots_used.clone()))?;
+        registry.register(Box::new(metrics.bytes_in_flight.clone()))?;
+        registry.register(Box::new(metrics.service_in_flight.clone()))?;
+        registry.register(Box::new(metrics.service_limit.clone()))?;
+        registry.register(Box::new(metrics.service_seconds.clone()))?;
         Ok(metrics)
+    }
+
+    /// Sets the gauges of deliveries in flight. A service without a sample loses its series.
+    pub(super) fn set_concurrency(&self, samples: &[(ServiceName, Concurrency)], bytes: u64) {
+        self.bytes_in_flight.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+
+        let mut by_label = HashMap::<&str, Concurrency>::new();
+        for (target, sample) in samples {
+            // An idle service must not take one of the limited labels.
+            if sample.in_flight > 0 || self.labels.contains(target) {
+                *by_label.entry(self.labels.label(target)).or_default() += *sample;
+            }
+        }
+        for (label, sum) in &by_label {
+            self.service_in_flight.with_label_values(&[label]).set(sum.in_flight.into());
+            self.service_limit.with_label_values(&[label]).set(sum.limit.into());
+        }
+
+        let labels = by_label.keys().map(|label| (*label).to_owned()).collect();
+        let before = std::mem::replace(&mut *self.sampled.lock(), labels);
+        for label in before.iter().filter(|label| !by_label.contains_key(label.as_str())) {
+            for gauge in [&self.service_in_flight, &self.service_limit] {
+                let _exists = gauge.remove_label_values(&[label]);
+            }
+        }
     }
 
     /// Records the end of a call to a target.
     pub(super) fn attempted(&self, target: &ServiceName, outcome: AttemptOutcome, took: Duration) {
         self.count_attempt(target, outcome);
+        self.observe_call(target, took);
+    }
+
+    fn observe_call(&self, target: &ServiceName, took: Duration) {
         self.seconds.observe(took.as_secs_f64());
+        self.service_seconds.with_label_values(&[self.labels.label(target)]).observe(took.as_secs_f64());
     }
 
     /// Records the end of an attempt without its duration. That of a consumer's attempt may be hours.
@@ -138,7 +205,7 @@ impl Metrics {
     /// Records a call whose target has deferred the message. The attempt counts when it ends.
     pub(super) fn deferred(&self, target: &ServiceName, took: Duration) {
         self.leases.with_label_values(&[self.labels.label(target), "deferred"]).inc();
-        self.seconds.observe(took.as_secs_f64());
+        self.observe_call(target, took);
     }
 
     /// Records that the head of an ordering key waits for a retry.

@@ -5,7 +5,9 @@
 //! attempts at each instance, `permits` keeps to rate limits, and `shared` decides whether a target may be called. `engine`
 //! claims messages and starts attempts, `attempt` makes one and remembers where it failed, `settler` writes the results,
 //! `pending_results` counts those that wait for the store, and `gone` pauses services that no longer take messages.
+//! `allowance` decides what the engine may claim, and `sampler` reports what limits each target.
 
+mod allowance;
 mod attempt;
 mod direct;
 mod dispatcher;
@@ -16,6 +18,7 @@ mod metrics;
 mod options;
 mod pending_results;
 mod permits;
+mod sampler;
 mod settler;
 mod shared;
 mod slots;

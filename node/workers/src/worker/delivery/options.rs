@@ -19,9 +19,11 @@ use crate::worker::breaker;
 /// Settings of delivery.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Maximum number of concurrent attempts on this node, of which one target gets at most a quarter. Default 1,024.
+    /// Maximum number of concurrent attempts on this node, of which one target gets at most three quarters. Default 1,024.
     /// [`Handle::resize`] changes it later.
     pub slots: u32,
+    /// Limit on the contents and metadata of their messages, which is shared and changed in the same way. Default 64 MiB.
+    pub max_bytes: u64,
     /// Retries after the first attempt, unless the message or the service says otherwise; default 12.
     pub max_retries: Reloadable<u8>,
     /// Maximum number of results written in one step; default 500.
@@ -40,6 +42,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             slots: 1_024,
+            max_bytes: 64 << 20,
             max_retries: 12.into(),
             settle_batch: 500,
             settles_in_flight: 4,
@@ -84,7 +87,7 @@ impl Options {
     /// queue has started.
     #[must_use]
     pub fn handle(&self, registry: Registry, clock: Arc<dyn Clock>, breakers: breaker::Handle) -> Handle {
-        Handle::new(self.slots, registry, clock, breakers)
+        Handle::new(self.slots, self.max_bytes, registry, clock, breakers)
     }
 
     /// Creates the dispatcher.

@@ -30,12 +30,13 @@ pub struct Handle(Arc<Shared>);
 impl Handle {
     pub(super) fn new(
         slots: u32,
+        max_bytes: u64,
         registry: Registry,
         clock: Arc<dyn Clock>,
         breakers: breaker::Handle,
     ) -> Self {
         Self(Arc::new(Shared {
-            table: Mutex::new(SlotTable::new(slots)),
+            table: Mutex::new(SlotTable::new(slots, max_bytes)),
             limiter: RateLimiter::default(),
             pending_results: PendingResults::default(),
             registry,
@@ -51,9 +52,9 @@ impl Handle {
         Arc::clone(&self.0)
     }
 
-    /// Changes the number of slots.
-    pub fn resize(&self, slots: u32) {
-        self.0.table.lock().resize(slots);
+    /// Changes the number of slots, and the limit on the bytes of their messages.
+    pub fn resize(&self, slots: u32, max_bytes: u64) {
+        self.0.table.lock().resize(slots, max_bytes);
         self.0.wake.notify_one();
     }
 
@@ -83,8 +84,8 @@ impl Handle {
 }
 
 impl DeliverySlots for Handle {
-    fn try_reserve(&self, target: &ServiceName) -> Option<Duration> {
-        self.0.try_reserve(target)
+    fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration> {
+        self.0.try_reserve(target, bytes)
     }
 
     fn release(&self, target: &ServiceName) {
@@ -170,7 +171,7 @@ impl Shared {
         Duration::from_millis(u64::from(service.delivery.timeout_ms)) + LEASE_MARGIN
     }
 
-    fn try_reserve(&self, target: &ServiceName) -> Option<Duration> {
+    fn try_reserve(&self, target: &ServiceName, bytes: u64) -> Option<Duration> {
         if !self.is_delivering() || self.pending_results.is_full() {
             return None;
         }
@@ -186,8 +187,8 @@ impl Shared {
         }
         let lease = Self::lease(&service);
         let mut table = self.table.lock();
-        let limit = table.limit(&service, allowed.max, instant);
-        if !table.reserve(target, limit, instant, lease) {
+        let limit = table.limit(&service, allowed, instant);
+        if !table.reserve(target, limit, bytes, instant, lease) {
             return None;
         }
         drop(table);
@@ -201,11 +202,6 @@ impl Shared {
     /// See [`SlotTable::used`].
     pub(super) fn slots_used(&self) -> u32 {
         self.table.lock().used()
-    }
-
-    /// See [`SlotTable::is_full`].
-    pub(super) fn is_full(&self) -> bool {
-        self.table.lock().is_full(self.clock.instant())
     }
 
     /// Whether none of the target's messages is in progress here, and a slot is free.
@@ -287,12 +283,14 @@ pub(super) struct SlotGuard {
     shared: Arc<Shared>,
     target: ServiceName,
     count: u32,
+    /// The size of its message, once it has one.
+    bytes: Option<u64>,
 }
 
 impl SlotGuard {
     /// Takes over slots that are already counted as running.
     pub(super) const fn new(shared: Arc<Shared>, target: ServiceName, count: u32) -> Self {
-        Self { shared, target, count }
+        Self { shared, target, count, bytes: None }
     }
 
     /// Takes over the slot that the store has reserved for a message which it claimed on accepting it.
@@ -310,7 +308,14 @@ impl SlotGuard {
     /// Splits off one slot, if any is left.
     pub(super) fn split(&mut self) -> Option<Self> {
         self.count = self.count.checked_sub(1)?;
-        Some(Self { shared: Arc::clone(&self.shared), target: self.target.clone(), count: 1 })
+        Some(Self::new(Arc::clone(&self.shared), self.target.clone(), 1))
+    }
+
+    /// Counts the message of this slot, and returns how many messages of its target then have one.
+    pub(super) fn assign(&mut self, message: &Message) -> u32 {
+        let mut table = self.shared.table.lock();
+        table.add_message(&self.target, *self.bytes.insert(message.bytes()));
+        table.messages(&self.target)
     }
 
     pub(super) const fn target(&self) -> &ServiceName {
@@ -326,7 +331,13 @@ impl SlotGuard {
 impl Drop for SlotGuard {
     fn drop(&mut self) {
         if self.count > 0 {
-            self.shared.table.lock().finish(&self.target, self.count);
+            let mut table = self.shared.table.lock();
+            if let Some(bytes) = self.bytes {
+                table.remove_message(&self.target, bytes);
+            }
+            table.finish(&self.target, self.count);
+            drop(table);
+
             self.shared.slot_freed();
         }
     }
@@ -355,6 +366,18 @@ impl<'a> InstanceGuard<'a> {
         table.target(&self.slot.target).is_some_and(|target| {
             target.instances.is_unresponsive(&self.instance, service.deliverable().count(), now)
         })
+    }
+
+    /// Whether the instance is still working on an earlier call.
+    pub(super) fn has_earlier_call(&self, service: &Service) -> bool {
+        let SlotGuard { shared, target, .. } = self.slot;
+        let stall_after = shared.breakers.limit(service).stall_after;
+        let now = shared.clock.instant();
+
+        let table = shared.table.lock();
+        table
+            .target(target)
+            .is_some_and(|target| target.has_earlier_at(&self.instance, self.started, stall_after, now))
     }
 
     /// Records that the instance has responded, whatever the status.

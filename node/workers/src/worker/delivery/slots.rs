@@ -1,4 +1,5 @@
-//! Counts the delivery slots in use, and tracks which targets have waiting messages. Pure: the caller passes the time.
+//! Counts the delivery slots in use and the bytes of their messages, and tracks which targets have waiting messages. Pure: the
+//! caller passes the time.
 //!
 //! A slot is in use from the request for a claim until the target has answered. It is *reserved* while the store writes a message
 //! that is already claimed, and *running* while this node claims or attempts a message.
@@ -6,23 +7,37 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use hub_core::concurrency::{Bottleneck, Shares};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::registry::Service;
 
 use super::instances::InstanceTracker;
 use super::stalls::StallTracker;
+use crate::worker::breaker::ConcurrencyLimit;
+
+/// A slot for a message that the store is writing. It lasts as long as the lease of its claim. If it was neither used nor
+/// returned by then, it was lost, and the slot is free.
+#[derive(Debug)]
+struct Reservation {
+    expires_at: Instant,
+    bytes: u64,
+}
 
 /// The slots in use for one target.
 #[derive(Debug, Default)]
 pub(super) struct TargetSlots {
-    /// When each reservation expires, oldest first. It lasts as long as the lease of its claim. If it was neither used nor
-    /// returned by then, it was lost, and its slot is free.
-    reserved: VecDeque<Instant>,
+    /// Oldest first.
+    reserved: VecDeque<Reservation>,
     /// Slots for claims and attempts in progress.
     running: u32,
+    /// The slots that have a message. A claim in progress may find none.
+    messages: u32,
+    /// The size of these messages.
+    bytes: u64,
     /// Attempts in progress at each instance.
     pub(super) instances: InstanceTracker,
     stalls: StallTracker,
+    stalls_by_instance: HashMap<InstanceId, StallTracker>,
 }
 
 impl TargetSlots {
@@ -34,14 +49,17 @@ impl TargetSlots {
         self.used() == 0
     }
 
-    /// Removes expired reservations, and returns how many.
-    fn reclaim(&mut self, now: Instant) -> u32 {
-        let mut lost = 0;
-        while self.reserved.front().is_some_and(|end| *end <= now) {
-            self.reserved.pop_front();
-            lost += 1;
-        }
-        lost
+    /// See [`StallTracker::has_earlier`].
+    pub(super) fn has_earlier_at(
+        &self,
+        instance: &InstanceId,
+        started: Instant,
+        stall_after: Duration,
+        now: Instant,
+    ) -> bool {
+        self.stalls_by_instance
+            .get(instance)
+            .is_some_and(|stalls| stalls.has_earlier(started, stall_after, now))
     }
 }
 
@@ -60,23 +78,28 @@ pub(super) struct SlotTable {
     /// The number of registered services.
     services: u32,
     used: u32,
+    max_bytes: u64,
+    bytes: u64,
     targets: HashMap<ServiceName, TargetSlots>,
     waiting: BTreeSet<ServiceName>,
 }
 
 impl SlotTable {
-    pub(super) fn new(capacity: u32) -> Self {
+    pub(super) fn new(capacity: u32, max_bytes: u64) -> Self {
         Self {
             capacity: capacity.max(1),
             services: 1,
             used: 0,
+            max_bytes,
+            bytes: 0,
             targets: HashMap::new(),
             waiting: BTreeSet::new(),
         }
     }
 
-    /// Changes the number of slots. Slots in use stay in use.
-    pub(super) fn resize(&mut self, capacity: u32) {
+    /// Changes the number of slots and of bytes. What is in use stays in use.
+    pub(super) fn resize(&mut self, capacity: u32, max_bytes: u64) {
+        self.max_bytes = max_bytes;
         self.capacity = capacity.max(1);
     }
 
@@ -85,81 +108,133 @@ impl SlotTable {
         self.services = u32::try_from(services).unwrap_or(u32::MAX).max(1);
     }
 
-    /// The slots that each service gets however many the others hold: an equal part of a quarter of all slots, and at least one.
-    fn guaranteed(&self) -> u32 {
-        (self.capacity / 4 / self.services).max(1)
-    }
-
     /// The number of slots in use.
     pub(super) const fn used(&self) -> u32 {
         self.used
     }
 
-    /// How many more slots a target with this concurrency limit may take. So that a few slow targets do not shut out all others,
-    /// a target gets at most a quarter of the node's slots, and leaves at least as many free as it holds. Its first slot is
-    /// exempt from the second rule. So that many slow targets do not either, the slots that are guaranteed to the services, up to
-    /// half of all, go only to targets that hold fewer than their guarantee.
+    /// The size of all messages that have a slot.
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// How many messages of the target have a slot.
+    pub(super) fn messages(&self, target: &ServiceName) -> u32 {
+        self.targets.get(target).map_or(0, |held| held.messages)
+    }
+
+    fn held(&self, target: &ServiceName) -> u32 {
+        self.targets.get(target).map_or(0, TargetSlots::used)
+    }
+
+    /// How many more slots a target with this concurrency limit may take.
     pub(super) fn free(&self, target: &ServiceName, limit: u16) -> u32 {
-        let limit = u32::from(limit).min(self.capacity / 4).max(1);
-        let held = self.targets.get(target).map_or(0, TargetSlots::used);
-        let left = self.capacity.saturating_sub(self.used);
-        let share = (left.saturating_sub(held) / 2).max(u32::from(held == 0));
-        let set_aside = self.guaranteed().saturating_mul(self.services).min(self.capacity / 2);
-        let available = left.saturating_sub(set_aside).max(self.guaranteed().saturating_sub(held));
-        limit.saturating_sub(held).min(share).min(available).min(left)
-    }
-
-    /// Whether the target holds slots, and all of them for attempts that take far longer than usual.
-    pub(super) fn is_stalled(&self, target: &ServiceName, now: Instant) -> bool {
-        self.targets.get(target).is_some_and(|held| {
-            held.used() > 0 && held.stalls.stalled(held.instances.quiet_threshold(), now) == held.used()
-        })
-    }
-
-    /// Whether no target can get a slot.
-    pub(super) fn is_full(&mut self, now: Instant) -> bool {
-        if self.used >= self.capacity {
-            self.used -= self.targets.values_mut().map(|held| held.reclaim(now)).sum::<u32>();
+        if self.free_bytes(target) == 0 {
+            return 0;
         }
-        self.used >= self.capacity
+
+        let held = self.held(target);
+        let shares =
+            Shares { capacity: self.capacity.into(), used: self.used.into(), services: self.services.into() };
+        let available = u32::try_from(shares.available(held.into())).unwrap_or(u32::MAX);
+        u32::from(limit).saturating_sub(held).min(available)
     }
 
-    /// Reserves a slot for a new message that is about to be written. Leaves half of the target's slots to its waiting messages,
-    /// if there are any, so that new ones do not overtake them forever.
+    /// How many more bytes the target may take. Its last message may exceed them, or a large one would never fit.
+    pub(super) fn free_bytes(&self, target: &ServiceName) -> u64 {
+        let held = self.targets.get(target).map_or(0, |held| held.bytes);
+        let shares = Shares { capacity: self.max_bytes, used: self.bytes, services: self.services.into() };
+
+        // The last messages of the others may have used up the reserves. They stand all the same.
+        shares.available(held).max(shares.reserve().saturating_sub(held))
+    }
+
+    /// The limit that decides how many slots are [free](Self::free) for a service.
+    pub(super) fn bottleneck(
+        &self,
+        service: &Service,
+        adaptive: ConcurrencyLimit,
+        now: Instant,
+    ) -> Bottleneck {
+        let target = &service.name;
+        let limit = self.limit(service, adaptive, now);
+
+        if self.free_bytes(target) == 0 {
+            Bottleneck::Bytes
+        } else if self.held(target) + self.free(target, limit) < u32::from(limit) {
+            Bottleneck::Slots
+        } else if limit >= service.delivery.max_concurrency {
+            Bottleneck::MaxConcurrency
+        } else if adaptive.is_ramping_up {
+            Bottleneck::SlowStart
+        } else {
+            Bottleneck::Capacity
+        }
+    }
+
+    /// Whether the target holds slots, and all of them for attempts that have stalled.
+    pub(super) fn is_stalled(&self, target: &ServiceName, stall_after: Duration, now: Instant) -> bool {
+        self.targets
+            .get(target)
+            .is_some_and(|held| held.used() > 0 && held.stalls.stalled(stall_after, now) == held.used())
+    }
+
+    /// Reserves a slot for a new message that is about to be written. Leaves half of the target's slots and bytes to its waiting
+    /// messages, if there are any, so that new ones do not overtake them forever.
     pub(super) fn reserve(
         &mut self,
         target: &ServiceName,
         limit: u16,
+        bytes: u64,
         now: Instant,
         lease: Duration,
     ) -> bool {
         self.reclaim(target, now);
-        let limit = limit.min(u16::try_from(self.capacity / 4).unwrap_or(u16::MAX)).max(1);
-        let for_waiting = if self.waiting.contains(target) { limit.div_ceil(2) } else { 0 };
-        if self.free(target, limit) <= u32::from(for_waiting) {
+        let free = self.free(target, limit);
+        let is_half_used =
+            |held: &TargetSlots| free <= held.used() + 1 || self.free_bytes(target) <= held.bytes;
+        if free == 0
+            || (self.waiting.contains(target) && self.targets.get(target).map_or(free == 1, is_half_used))
+        {
             return false;
         }
-        self.entry(target).reserved.push_back(now + lease);
+
+        self.entry(target).reserved.push_back(Reservation { expires_at: now + lease, bytes });
         self.used += 1;
+        self.add_message(target, bytes);
         true
     }
 
     /// Returns a reservation. Does nothing if it has expired.
     pub(super) fn cancel_reservation(&mut self, target: &ServiceName) {
-        if self.targets.get_mut(target).is_some_and(|held| held.reserved.pop_front().is_some()) {
+        if let Some(reservation) = self.targets.get_mut(target).and_then(|held| held.reserved.pop_front()) {
             self.used -= 1;
+            self.remove_message(target, reservation.bytes);
             self.remove_if_idle(target);
         }
     }
 
-    /// Turns the reservation of a message into an attempt. If the reservation has expired, takes a slot anyway, even above the
-    /// limit, because the claim exists.
+    /// Turns a reservation into a running slot. If the reservation has expired, takes a slot anyway, even above the limit, because
+    /// the claim exists.
     pub(super) fn start_reserved(&mut self, target: &ServiceName) {
+        self.take(target, 1);
+        self.cancel_reservation(target);
+    }
+
+    /// Records that one of the target's slots has a message of this size.
+    pub(super) fn add_message(&mut self, target: &ServiceName, bytes: u64) {
         let held = self.entry(target);
-        let reserved = held.reserved.pop_front().is_some();
-        held.running += 1;
-        if !reserved {
-            self.used += 1;
+        held.messages += 1;
+        held.bytes += bytes;
+        self.bytes += bytes;
+    }
+
+    /// Undoes [`Self::add_message`]. Call it before the slot is freed.
+    pub(super) fn remove_message(&mut self, target: &ServiceName, bytes: u64) {
+        if let Some(held) = self.targets.get_mut(target) {
+            held.messages -= 1;
+            held.bytes -= bytes;
+            self.bytes -= bytes;
         }
     }
 
@@ -180,11 +255,23 @@ impl SlotTable {
         }
     }
 
-    /// Removes expired reservations, and returns how many.
-    pub(super) fn reclaim(&mut self, target: &ServiceName, now: Instant) -> u32 {
-        let lost = self.targets.get_mut(target).map_or(0, |held| held.reclaim(now));
-        self.used -= lost;
-        lost
+    /// Removes the target's expired reservations.
+    pub(super) fn reclaim(&mut self, target: &ServiceName, now: Instant) {
+        while self
+            .targets
+            .get(target)
+            .and_then(|held| held.reserved.front())
+            .is_some_and(|first| first.expires_at <= now)
+        {
+            self.cancel_reservation(target);
+        }
+    }
+
+    /// The same for all targets, including those that get no more messages.
+    pub(super) fn reclaim_all(&mut self, now: Instant) {
+        for target in self.targets.keys().cloned().collect::<Vec<_>>() {
+            self.reclaim(&target, now);
+        }
     }
 
     /// Whether any slot is in use for the target.
@@ -202,6 +289,7 @@ impl SlotTable {
         let held = self.entry(target);
         held.instances.start(instance, now);
         held.stalls.start(now);
+        held.stalls_by_instance.entry(instance.clone()).or_default().start(now);
     }
 
     /// Records the end of an attempt at `instance` that began at `started`.
@@ -215,20 +303,28 @@ impl SlotTable {
     ) {
         if let Some(held) = self.targets.get_mut(target) {
             held.instances.end(instance, now, response.map(|response| response.took));
-            held.stalls.end(started, response.is_some_and(|response| response.is_success));
+            let is_delivered = response.is_some_and(|response| response.is_success);
+            held.stalls.end(started, is_delivered);
+
+            if let Some(stalls) = held.stalls_by_instance.get_mut(instance) {
+                stalls.end(started, is_delivered);
+                if stalls.is_empty() {
+                    held.stalls_by_instance.remove(instance);
+                }
+            }
         }
     }
 
-    /// How many deliveries to a service may be in progress: as many as its instances can handle at present (`capacity`), not
+    /// How many deliveries to a service may be in progress: as many as its adaptive limit allows, not
     /// counting attempts at instances that no longer answer, or that hang while later ones succeed, but never more than
     /// configured.
-    pub(super) fn limit(&self, service: &Service, capacity: u16, now: Instant) -> u16 {
+    pub(super) fn limit(&self, service: &Service, adaptive: ConcurrencyLimit, now: Instant) -> u16 {
         let configured = service.delivery.max_concurrency;
         let lost = self.targets.get(&service.name).map_or(0, |target| {
-            let overtaken = target.stalls.overtaken(target.instances.quiet_threshold(), now);
+            let overtaken = target.stalls.overtaken(adaptive.stall_after, now);
             target.instances.stuck_attempts(service.deliverable().count(), now).max(overtaken)
         });
-        capacity.saturating_add(u16::try_from(lost).unwrap_or(u16::MAX)).min(configured)
+        adaptive.max.saturating_add(u16::try_from(lost).unwrap_or(u16::MAX)).min(configured)
     }
 
     /// Records that the target has, or may have, due messages that nobody has claimed.
@@ -278,6 +374,7 @@ mod tests {
     use super::*;
 
     const LEASE: Duration = Duration::from_secs(20);
+    const MAX_BYTES: u64 = 1 << 20;
 
     #[derive(Clone, Copy, Debug)]
     enum Op {
@@ -332,7 +429,7 @@ mod tests {
             let names = names();
             #[expect(clippy::disallowed_methods, reason = "any moment will do")]
             let mut now = Instant::now();
-            let mut table = SlotTable::new(capacity);
+            let mut table = SlotTable::new(capacity, MAX_BYTES);
             let mut models = [Model::default(), Model::default(), Model::default()];
             for (which, op) in ops {
                 let name = &names[which];
@@ -343,13 +440,13 @@ mod tests {
                         let lost = model.reserved.iter().filter(|end| **end <= now).count();
                         model.reserved.retain(|end| *end > now);
                         let total = total - u32::try_from(lost).unwrap();
-                        let most = u32::from(limit).min(capacity / 4).max(1);
+                        let most = u32::from(limit).min(capacity * 3 / 4).max(1);
                         let mine = if model.waiting { most / 2 } else { most };
-                        let is_fair = model.held() == 0 || model.held() + 2 <= capacity.saturating_sub(total);
+                        let for_others = (total - model.held()).min(capacity / 16);
                         let guaranteed = (capacity / 4).max(1);
-                        let is_available = model.held() < guaranteed || total + guaranteed.min(capacity / 2) < capacity;
-                        let fits = model.held() < mine && total < capacity && is_fair && is_available;
-                        let granted = table.reserve(name, limit, now, LEASE);
+                        let is_available = model.held() < guaranteed || total + guaranteed.min(capacity / 2) + for_others < capacity;
+                        let fits = model.held() < mine && total < capacity && is_available;
+                        let granted = table.reserve(name, limit, 10, now, LEASE);
                         // If other messages wait, their share is kept free on a full node, too, so a refusal may come earlier.
                         prop_assert!(!granted || fits);
                         prop_assert!(granted || !fits || model.waiting);
@@ -372,7 +469,7 @@ mod tests {
                     }
                     Op::Take { limit, count } => {
                         let free = table.free(name, limit);
-                        let most = u32::from(limit).min(capacity / 4).max(1);
+                        let most = u32::from(limit).min(capacity * 3 / 4).max(1);
                         prop_assert!(free <= most.saturating_sub(model.held()));
                         prop_assert!(free <= capacity.saturating_sub(total));
                         table.take(name, count.min(free));
@@ -403,45 +500,8 @@ mod tests {
                 }
             }
             prop_assert_eq!(table.used(), 0);
+            prop_assert_eq!(table.bytes(), 0);
             prop_assert!(table.targets.is_empty());
-        }
-    }
-
-    #[test]
-    fn no_target_gets_more_than_a_quarter() {
-        let name = &names()[0];
-        let mut table = SlotTable::new(40);
-        assert_eq!(table.free(name, 200), 10);
-        table.take(name, 10);
-        assert_eq!(table.free(name, 200), 0);
-        assert_eq!(table.free(&names()[1], 200), 10);
-        assert_eq!(SlotTable::new(2).free(name, 200), 1);
-    }
-
-    #[test]
-    fn several_slow_targets_leave_slots_to_others() {
-        let mut table = SlotTable::new(1_024);
-        let slow: Vec<ServiceName> = (0..7).map(|number| format!("slow-{number}").parse().unwrap()).collect();
-        for name in slow.iter().chain(&slow) {
-            table.take(name, table.free(name, 200));
-        }
-        let other = &names()[0];
-        assert_eq!((table.free(&slow[0], 200), table.free(other, 200)), (0, 14));
-        table.finish(&slow[0], 100);
-        assert_eq!((table.free(&slow[0], 200), table.free(other, 200)), (14, 64));
-    }
-
-    #[test]
-    fn every_service_gets_its_guaranteed_slots_however_many_others_hang() {
-        for (services, guaranteed) in [(16, 16), (121, 2), (500, 1)] {
-            let mut table = SlotTable::new(1_024);
-            table.set_service_count(services);
-            for number in (1..services).chain(1..services) {
-                let hanging = format!("hanging-{number}").parse().unwrap();
-                table.take(&hanging, table.free(&hanging, 200));
-            }
-            assert!(table.used() >= 512, "{services} services use {}", table.used());
-            assert_eq!(table.free(&names()[0], 200), guaranteed, "{services} services");
         }
     }
 
@@ -450,17 +510,30 @@ mod tests {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let now = Instant::now();
         let [lost, other] = [&names()[0], &names()[1]].map(Clone::clone);
-        let mut table = SlotTable::new(1);
-        assert!(table.reserve(&lost, 1, now, LEASE));
-        assert!(table.is_full(now) && table.free(&other, 1) == 0);
-        assert!(!table.is_full(now + LEASE));
+        let mut table = SlotTable::new(1, MAX_BYTES);
+        assert!(table.reserve(&lost, 1, 10, now, LEASE));
+        table.reclaim_all(now);
+        assert_eq!(table.free(&other, 1), 0);
+        table.reclaim_all(now + LEASE);
         assert_eq!((table.free(&other, 1), table.used()), (1, 0));
+    }
+
+    #[test]
+    fn a_target_keeps_its_reserve_of_bytes_although_a_large_message_has_exceeded_the_limit() {
+        let names = names();
+        let mut table = SlotTable::new(8, 800);
+        table.set_service_count(2);
+        table.take(&names[0], 1);
+        table.add_message(&names[0], 5_000);
+
+        assert_eq!(table.free(&names[0], 10), 0);
+        assert_eq!(table.free_bytes(&names[1]), 100);
     }
 
     #[test]
     fn waiting_targets_are_served_in_turn() {
         let names = names();
-        let mut table = SlotTable::new(8);
+        let mut table = SlotTable::new(8, MAX_BYTES);
         for name in &names {
             table.set_waiting(name.clone());
         }

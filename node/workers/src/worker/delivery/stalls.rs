@@ -39,6 +39,15 @@ impl StallTracker {
         self.count(|started| Some(started) < self.last_delivered).min(self.stalled(threshold, now))
     }
 
+    /// Whether another attempt that began no later than the one at `started` is still running, and has not stalled.
+    pub(super) fn has_earlier(&self, started: Instant, threshold: Duration, now: Instant) -> bool {
+        self.count(|other| other <= started) > self.stalled(threshold, now) + 1
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.started.is_empty()
+    }
+
     /// The number of attempts, from the oldest on, whose start passes the test.
     fn count(&self, is_early: impl Fn(Instant) -> bool) -> u32 {
         u32::try_from(self.started.partition_point(|started| is_early(*started))).unwrap_or(u32::MAX)

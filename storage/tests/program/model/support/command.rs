@@ -181,11 +181,8 @@ impl CommandGenerator {
             Op::Discard(number, _) => Command::Discard(id(*number)),
             Op::Claim(free_slots, node) | Op::ClaimNext(free_slots, node) => {
                 let lease = Duration::from_secs(8);
-                let want = |(number, count): &(u8, u8)| FreeSlots {
-                    target: target(*number),
-                    count: u32::from(*count),
-                    lease,
-                };
+                let want =
+                    |(number, count): &(u8, u8)| FreeSlots::new(target(*number), u32::from(*count), lease);
                 let free_slots = free_slots.iter().map(want).collect();
                 let aging_interval = Duration::from_secs((*node % 2).into());
                 let claim = ClaimDue { owner: NodeId((*node).into()), term: 1, free_slots, aging_interval };

@@ -169,8 +169,7 @@ impl Model {
     fn run(&mut self, now: i64, request: RequestId, command: &Command) -> Reply {
         match command {
             Command::Take { take, aging_interval } => {
-                let free_slots =
-                    vec![FreeSlots { target: take.target.clone(), count: take.count, lease: take.lease }];
+                let free_slots = vec![FreeSlots::new(take.target.clone(), take.count, take.lease)];
                 let claim =
                     ClaimDue { owner: NodeId(0), term: 0, free_slots, aging_interval: *aging_interval };
                 Reply::Claimed(self.claim(now, &claim, take.max_bytes as i64))

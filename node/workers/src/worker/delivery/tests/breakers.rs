@@ -59,7 +59,7 @@ async fn an_open_breaker_parks_and_spends_no_attempt_until_it_closes() {
     let retry_at = harness.clock.now().plus(HOUR);
     harness.set_breaker("parked", open(3, retry_at));
     let name = "parked".parse().unwrap();
-    assert_eq!(harness.handle.try_reserve(&name), None);
+    assert_eq!(harness.handle.try_reserve(&name, 1), None);
     let ids: Vec<_> = (0..5).map(|_| harness.send(harness.message("parked"))).collect();
     harness.send_and_wait_elsewhere().await;
     for id in &ids {

@@ -47,7 +47,7 @@ async fn a_backlog_is_delivered_in_batches_over_few_connections() {
 async fn a_slow_target_takes_its_share_of_slots_and_no_more() {
     let slow = Target::start(|_| Action::WhenOpened).await;
     let quick = Target::start(|_| Action::Status(200)).await;
-    let harness = Harness::start(Options { slots: 16, ..Options::default() }).await;
+    let harness = Harness::start(Options { slots: 8, ..Options::default() }).await;
     let mut dead = service("slow", &[&slow.url]);
     dead.delivery.max_concurrency = 200;
     harness.register(dead);
@@ -55,15 +55,15 @@ async fn a_slow_target_takes_its_share_of_slots_and_no_more() {
     for _ in 0..50 {
         harness.send(harness.message("slow"));
     }
-    slow.wait_for(4).await;
+    slow.wait_for(6).await;
     let sent: Vec<_> = (0..50).map(|_| harness.send(harness.message("quick"))).collect();
     for id in sent {
         harness.wait_status(id, Status::Delivered).await;
     }
-    assert_eq!(slow.requests().len(), 4, "a quarter of 16");
-    harness.handle.resize(32);
-    slow.wait_for(8).await;
-    assert_eq!(slow.requests().len(), 8, "a quarter of 32");
+    assert_eq!(slow.requests().len(), 6, "three quarters of 8");
+    harness.handle.resize(12, Options::default().max_bytes);
+    slow.wait_for(9).await;
+    assert_eq!(slow.requests().len(), 9, "three quarters of 12");
     slow.open();
     harness.queue.wait("the rest", all(Status::Delivered, 100)).await;
     harness.finish().await;
@@ -213,22 +213,22 @@ async fn slots_are_granted_only_while_delivering_and_only_for_who_may_be_called(
     let harness = Harness::start_following(Options::default());
     let name: ServiceName = "combat".parse().unwrap();
     harness.register(service("combat", &["http://127.0.0.1:1"]));
-    assert_eq!(harness.handle.try_reserve(&name), None, "not leading");
+    assert_eq!(harness.handle.try_reserve(&name, 1), None, "not leading");
     harness.queue.signal(QueueSignal::Started);
-    while harness.handle.try_reserve(&name).is_none() {
+    while harness.handle.try_reserve(&name, 1).is_none() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(harness.handle.try_reserve(&name), Some(Duration::from_secs(20)), "timeout and 10 s");
-    assert_eq!(harness.handle.try_reserve(&"nobody".parse().unwrap()), None);
+    assert_eq!(harness.handle.try_reserve(&name, 1), Some(Duration::from_secs(20)), "timeout and 10 s");
+    assert_eq!(harness.handle.try_reserve(&"nobody".parse().unwrap(), 1), None);
     harness.change("combat", |service| service.paused = true);
-    assert_eq!(harness.handle.try_reserve(&name), None);
+    assert_eq!(harness.handle.try_reserve(&name, 1), None);
     harness.change("combat", |service| {
         service.paused = false;
         service.delivery.max_concurrency = 2;
     });
-    assert_eq!(harness.handle.try_reserve(&name), None, "two of two are held");
+    assert_eq!(harness.handle.try_reserve(&name, 1), None, "two of two are held");
     harness.handle.release(&name);
-    assert!(harness.handle.try_reserve(&name).is_some());
+    assert!(harness.handle.try_reserve(&name, 1).is_some());
     harness.handle.release(&name);
     harness.handle.release(&name);
     harness.finish().await;

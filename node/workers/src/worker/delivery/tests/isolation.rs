@@ -12,7 +12,7 @@ const BAD: &str = r#""bad""#;
 
 impl Harness {
     /// A harness whose breakers have the default settings.
-    async fn with_default_breakers() -> Self {
+    pub(super) async fn with_default_breakers() -> Self {
         let harness = Self::start(Options::default()).await;
         harness.registry.send_modify(|state| state.breaker_defaults = Config::default());
         harness

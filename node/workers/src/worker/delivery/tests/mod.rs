@@ -1,6 +1,7 @@
 //! The dispatcher over a queue and HTTP targets in memory, with paused time.
 
 mod breakers;
+mod capacity;
 mod failing_instances;
 mod flow;
 mod gone;
@@ -83,6 +84,7 @@ struct Harness {
     clock: Arc<TestClock>,
     ids: Arc<Ids>,
     metrics: prometheus::Registry,
+    stats: Recorder,
     tokens: ShutdownTokens,
     dispatcher: JoinSet<()>,
 }
@@ -113,8 +115,9 @@ impl Harness {
         let metrics = prometheus::Registry::new();
         let breakers = breaker::tests::handle(registry.subscribe(), clock.clone());
         let handle = options.handle(registry.subscribe(), clock.clone(), breakers.clone());
+        let stats = Recorder::new(clock.clone());
         let ports = Ports {
-            stats: Recorder::new(clock.clone()),
+            stats: stats.clone(),
             queue: queue.clone(),
             control: control.clone(),
             outbound: fake_network::client(),
@@ -128,7 +131,7 @@ impl Harness {
         let tokens = ShutdownTokens { soft: CancellationToken::new(), hard: CancellationToken::new() };
         let mut dispatcher = JoinSet::new();
         dispatcher.spawn(service.run(tokens.clone()));
-        Self { queue, handle, breakers, registry, control, clock, ids, metrics, tokens, dispatcher }
+        Self { queue, handle, breakers, registry, control, clock, ids, metrics, stats, tokens, dispatcher }
     }
 
     fn register(&self, service: Service) {

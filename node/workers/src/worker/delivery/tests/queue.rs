@@ -99,7 +99,7 @@ impl FakeQueue {
             ends: Vec::new(),
             message,
         };
-        let signal = match slots.try_reserve(&row.message.target) {
+        let signal = match slots.try_reserve(&row.message.target, row.message.bytes()) {
             Some(lease) => QueueSignal::Claimed(vec![claim(&mut row, now.plus(lease))]),
             None => QueueSignal::Due(row.message.target.clone()),
         };
@@ -260,10 +260,18 @@ impl DeliveryQueue for FakeQueue {
             }
         }
         let mut claimed = Vec::new();
-        for want in wants {
+        let mut total_bytes = FreeSlots::total_bytes(&wants);
+        for mut want in wants {
             let due = |row: &&mut Row| is_open(row) && row.message.target == want.target && row.due <= now;
             let rows = state.rows.values_mut().filter(due).take(usize::try_from(want.count).unwrap());
-            claimed.extend(rows.map(|row| claim(row, now.plus(want.lease))));
+            for row in rows {
+                if want.max_bytes == 0 || total_bytes == 0 {
+                    break;
+                }
+                want.max_bytes = want.max_bytes.saturating_sub(row.message.bytes());
+                total_bytes = total_bytes.saturating_sub(row.message.bytes());
+                claimed.push(claim(row, now.plus(want.lease)));
+            }
         }
         Ok(claimed)
     }

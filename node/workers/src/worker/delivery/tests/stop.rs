@@ -17,7 +17,7 @@ async fn a_drain_waits_for_attempts_under_way_and_starts_none() {
     while harness.handle.is_delivering() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(harness.handle.try_reserve(&"combat".parse().unwrap()), None);
+    assert_eq!(harness.handle.try_reserve(&"combat".parse().unwrap(), 1), None);
     let second = harness.send(harness.message("combat"));
     // A message that was claimed for this node before the drain began arrives too late, and is given back.
     let third = harness.message("combat");

@@ -13,6 +13,7 @@ use axum::serve::ListenerExt;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio_util::task::TaskTracker;
 
 use crate::worker::fake_network::Listener;
 
@@ -31,6 +32,10 @@ pub(super) enum Action {
     With(u16, &'static str, String),
     /// 200 once the target is opened.
     WhenOpened,
+    /// 200 after one of these workers has spent this time on it, which it does even if the caller has given up.
+    Work(Arc<Semaphore>, Duration),
+    /// The same, but 503 if no worker is free.
+    WorkOrReject(Arc<Semaphore>, Duration),
 }
 
 type Script = Arc<dyn Fn(usize, &str) -> Action + Send + Sync>;
@@ -108,6 +113,19 @@ async fn respond(State(shared): State<Shared>, uri: Uri, headers: HeaderMap, bod
     match (shared.script)(number, &body) {
         Action::Status(code) => status(code).into_response(),
         Action::With(code, name, value) => (status(code), [(name, value)], "why").into_response(),
+        Action::Work(workers, time) => {
+            let work = async move {
+                let _worker = workers.acquire().await;
+                tokio::time::sleep(time).await;
+            };
+            TaskTracker::new().spawn(work).await.unwrap();
+            StatusCode::OK.into_response()
+        }
+        Action::WorkOrReject(workers, time) => {
+            let Ok(_worker) = workers.try_acquire() else { return status(503).into_response() };
+            tokio::time::sleep(time).await;
+            StatusCode::OK.into_response()
+        }
         Action::WhenOpened => {
             // Closing the gate ends the wait.
             let _ = shared.gate.acquire().await;

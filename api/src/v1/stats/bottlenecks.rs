@@ -1,0 +1,111 @@
+//! Which limit keeps the due messages of a service waiting, and what raises it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::concurrency::Bottleneck;
+use hub_core::control::{Formats, State};
+use hub_core::registry::{DeliverySettings, Service};
+use hub_core::stats::{Bottlenecks, Query, Range, Report};
+use hub_types::command;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::snapshot::fetch_reports;
+use crate::hub::Hub;
+
+/// The nodes are asked at most this often, however many clients poll for their messages.
+const CACHE_TTL: Duration = Duration::from_secs(1);
+
+/// The limit that keeps due messages of a service waiting.
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::v1) struct LimitedBy {
+    /// Which limit it is.
+    #[schema(value_type = hub_types::enums::DeliveryLimit)]
+    pub limit: &'static str,
+    /// The limit and what raises it, in one sentence.
+    pub explanation: String,
+    /// A command that raises it, or shows more.
+    #[schema(example = "message-hub services limit orders --max-concurrency 400")]
+    pub action: String,
+}
+
+impl LimitedBy {
+    pub(in crate::v1) fn new(bottleneck: Bottleneck, service: &Service, state: &State) -> Self {
+        let name = &service.name;
+        let (explanation, action) = match bottleneck {
+            Bottleneck::SlowStart => (
+                format!("the hub is still finding out how many deliveries at a time {name} can take"),
+                command::services_backlog(name),
+            ),
+            Bottleneck::Capacity => (
+                format!(
+                    "{name} is at its capacity, and further deliveries would only wait there or fail: give it more workers or \
+                     instances"
+                ),
+                command::services_register(name, command::ADDRESS_PLACEHOLDER),
+            ),
+            Bottleneck::MaxConcurrency => {
+                let ceiling = service.delivery.max_concurrency;
+                (
+                    format!("{name} is at its `max_concurrency` of {ceiling} for each node"),
+                    raise_ceiling(service, state),
+                )
+            }
+            Bottleneck::Rate => {
+                let rate = service.delivery.rate_per_second.unwrap_or(DeliverySettings::MAX_PER_SECOND);
+                (
+                    format!("{name} is at its `rate_per_second` of {rate}"),
+                    command::services_limit_rate(name, (2 * rate).min(DeliverySettings::MAX_PER_SECOND)),
+                )
+            }
+            Bottleneck::Slots => (
+                format!(
+                    "{name} has its whole share of a node's delivery slots: allow the nodes more open files, or raise their \
+                     `delivery.slots`"
+                ),
+                command::config_show(),
+            ),
+            Bottleneck::Bytes => (
+                format!(
+                    "{name} has its whole share of a node's bytes in flight: raise the nodes' `delivery.max_bytes`"
+                ),
+                command::config_show(),
+            ),
+        };
+        Self { limit: bottleneck.as_str(), explanation, action }
+    }
+}
+
+fn raise_ceiling(service: &Service, state: &State) -> String {
+    let ceiling = service.delivery.max_concurrency;
+    let highest = DeliverySettings::highest_concurrency(state.formats);
+
+    if ceiling < highest {
+        command::services_limit_concurrency(&service.name, (2 * ceiling).min(highest))
+    } else if state.formats < Formats::V0_5 {
+        command::cluster_upgrade_finish()
+    } else {
+        command::services_backlog(&service.name)
+    }
+}
+
+/// Asks all nodes. One that does not answer is left out.
+pub(in crate::v1) async fn read_bottlenecks(hub: &Hub) -> Arc<Bottlenecks> {
+    let mut cached = hub.bottlenecks.lock().await;
+    if let Some((at, bottlenecks)) = &*cached
+        && hub.clock.instant().saturating_duration_since(*at) < CACHE_TTL
+    {
+        return Arc::clone(bottlenecks);
+    }
+
+    let query = Query::new(Range::QuarterHour, None, hub.clock.now());
+    let mut merged = Report::default();
+    for report in fetch_reports(hub, &hub.cluster.status().nodes, &query).await.into_iter().flatten() {
+        merged.merge(report.traffic);
+    }
+
+    let bottlenecks = Arc::new(merged.bottlenecks);
+    *cached = Some((hub.clock.instant(), Arc::clone(&bottlenecks)));
+    bottlenecks
+}
