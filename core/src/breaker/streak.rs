@@ -82,7 +82,9 @@ impl FailureStreak {
     /// Records a call that timed out at `now`.
     pub(super) fn record_timeout(&mut self, timeout: Duration, now: Timestamp) {
         let began = now.minus(timeout).max(self.last_success.unwrap_or_default());
-        let since = self.silence.map_or(began, |silence| silence.since);
+        // A time without calls is no silence.
+        let ongoing = self.silence.filter(|silence| began.since(silence.last_timeout_at) <= timeout);
+        let since = ongoing.map_or(began, |silence| silence.since);
         self.silence = Some(Silence { since, last_timeout_at: now, timeout });
     }
 

@@ -69,10 +69,7 @@ impl LoadSignal {
             (Evidence::NotCounted, _) => Self::Unknown,
             (Evidence::Success, _) => Self::Completed(took),
             (Evidence::Throttle, _) => Self::Throttled,
-            (
-                _,
-                TargetResponse::Failed(TransportError::Timeout) | TargetResponse::Http { status: 504, .. },
-            ) => Self::TimedOut,
+            (_, TargetResponse::Failed(TransportError::Timeout)) => Self::TimedOut,
             (_, TargetResponse::Http { status: 503, .. }) => Self::Rejected,
             (Evidence::Failure | Evidence::Ambiguous | Evidence::Repeated, _) => Self::Failed,
         }
