@@ -14,6 +14,9 @@ use tokio::sync::oneshot;
 
 /// How long a new connection waits for an evicted one to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+/// While more than this many connections are busy and as many are idle, a new one closes an idle one even below the limit. When
+/// the pool renews its connections, it keeps the old ones until their last call has ended, which would double their memory.
+const MANY: usize = 1_024;
 
 /// The open connections of one client.
 #[derive(Debug)]
@@ -57,7 +60,10 @@ impl Sockets {
             state.sequence += 1;
             let id = SocketId(state.sequence);
             state.open.insert(id, Entry::default());
-            (id, if state.open.len() > *self.limit.get() { state.evict() } else { None })
+
+            let (open, idle) = (state.open.len(), state.idle.len());
+            let is_crowded = open > *self.limit.get() || (idle > MANY && open - idle > MANY);
+            (id, if is_crowded { state.evict() } else { None })
         };
 
         let guard = SocketGuard { sockets: self, id };
