@@ -141,7 +141,8 @@ impl Stats {
                 self.line("in flight", Tone::Main, |point| point.in_flight),
             ];
             // Beside the latency, which the limit follows.
-            charts.insert(3, ("Concurrency", "deliveries at a time", lines));
+            charts.swap(2, 3);
+            charts.push(("Concurrency", "deliveries at a time", lines));
         }
 
         let legend = |line: &Line| {
