@@ -15,7 +15,17 @@ from sqlalchemy.orm import sessionmaker
 from sqlalchemy.util import await_only
 from werkzeug.serving import make_server
 
-from message_hub import AsyncHub, Message, Participant, Receiver, Reject, SagaContext, _outgoing, outgoing
+from message_hub import (
+    AsyncHub,
+    Message,
+    Participant,
+    Receiver,
+    Reject,
+    Retry,
+    SagaContext,
+    _outgoing,
+    outgoing,
+)
 from message_hub._attempt import AbortedError
 from message_hub.django import DjangoDatabase
 from message_hub.sqlalchemy import SQLAlchemyDatabase
@@ -127,11 +137,25 @@ def test_an_invalid_action_needs_no_valid_compensation(orm):
     def handle(message: Message[int], db):
         orm.add(db, "ran")
 
-    with pytest.raises(Reject, match="the content is invalid"):
+    with pytest.raises(Retry, match="the content is invalid"):
         orm.deliver(handle, "ten", saga=ACTION)
     orm.deliver(handle, "ten", saga=COMPENSATION)
 
     assert orm.effects() == []
+
+
+def test_a_fixed_release_runs_the_steps_that_an_earlier_one_could_not_read(orm):
+    def broken(message: Message[int], db): ...
+
+    def fixed(message: Message[str], db):
+        orm.add(db, message.saga.phase)
+
+    for saga in (ACTION, COMPENSATION):
+        with pytest.raises(Retry, match="the content is invalid"):
+            orm.deliver(broken, "ten", saga=saga)
+        orm.deliver(fixed, "ten", saga=saga)
+
+    assert orm.effects() == ["action", "compensation"]
 
 
 @only(AsyncAlchemy)

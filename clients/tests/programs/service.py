@@ -70,7 +70,7 @@ receiver.on("describe*")(lambda message: asdict(message) | {"call": next(calls)}
 receiver.on("large")(lambda message: "x" * 70_000)
 receiver.on("not-json")(lambda message: {1})
 receiver.on("ignore")(lambda message: None)
-receiver.on("generator")(lambda message: (yield))
+receiver.on("generator")(lambda message: (step for step in range(3)))
 receiver.on("error")(lambda message: OSError())
 receiver.on("reject")(lambda message: Reject("no thanks"))
 receiver.on("recover")(lambda message: [branch.transaction_id for branch in participant.recover(hub)])

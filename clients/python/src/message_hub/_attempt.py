@@ -29,8 +29,10 @@ attempts: WeakValueDictionary[tuple[str, int], "Attempt"] = WeakValueDictionary(
 class Attempt:
     """Any thread may use it."""
 
-    def __init__(self, message_id: str, number: int, timeout: float | None) -> None:
+    def __init__(self, message_id: str, number: int, timeout: float | None, rejects_unreadable: bool) -> None:
         self.message_id = message_id
+        # The option of the receiver, which `once` has no other way to learn.
+        self.rejects_unreadable = rejects_unreadable
         self._timeout = timeout
         self._started_at = time.monotonic()
         self._has_ended = False

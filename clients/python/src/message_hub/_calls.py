@@ -85,6 +85,7 @@ class Call:
     timeout: float | None = None
     # The service or topic in the name of the producer span. A call without one has no span.
     destination: str | None = None
+    headers: dict[str, str] = field(default_factory=dict)
 
     @property
     def is_idempotent(self) -> bool:

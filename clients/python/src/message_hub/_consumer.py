@@ -146,7 +146,11 @@ class Consumer:
 
     async def _receive(self, count: int) -> list[Message]:
         body = {"max": count, "lease_seconds": self._lease_seconds, "wait_seconds": _POLL_SECONDS}
-        call = Call("POST", path("services", self._service, "receive"), body, wait=_POLL_SECONDS)
+        # A new consumer may have the fix for the messages that failed, so the hub retries them now.
+        headers = {} if self._has_received else {"Hub-Consumer-Started": "true"}
+        call = Call(
+            "POST", path("services", self._service, "receive"), body, wait=_POLL_SECONDS, headers=headers
+        )
         try:
             with untraced():
                 batch = await self._transport.run(call)

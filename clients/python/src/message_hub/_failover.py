@@ -69,7 +69,7 @@ class Failover:
         return httpx.Request(
             self._call.method,
             url,
-            headers=headers | self._inherited,
+            headers=headers | self._inherited | self._call.headers,
             content=self._body,
             extensions={"timeout": timeout.as_dict()},
         )

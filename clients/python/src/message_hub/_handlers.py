@@ -13,10 +13,11 @@ from typing import Any
 from ._attempt import Attempt, current_attempt
 from ._exits import ForkBoundary
 from ._inbox import Inbox
-from ._message import Message, Reject, Retry
+from ._message import Message, Retry
 from ._outcome import encode_reply
 from ._runtime import PerProcess, background_loop, in_thread, submit
 from ._tracing import consumer_span
+from ._unreadable import report_unreadable
 from ._validation import validating
 
 logger = logging.getLogger("message_hub")
@@ -30,10 +31,11 @@ _TEST_TYPE = "hub.test"
 
 
 class Handlers:
-    def __init__(self, inbox: Inbox, timeout: float | None) -> None:
+    def __init__(self, inbox: Inbox, timeout: float | None, reject_unreadable: bool) -> None:
         if timeout is not None and not timeout > 0:
             raise ValueError("handler_timeout must be more than 0 seconds")
         self._timeout = timeout
+        self._reject_unreadable = reject_unreadable
         self._inbox = inbox
         self._by_pattern: dict[str, Handler] = {}
         self._running: PerProcess[dict[str, Attempt]] = PerProcess(dict)
@@ -51,13 +53,13 @@ class Handlers:
 
     def run(self, message: Message) -> Result:
         """Runs the handler in this thread, or an async one in the background loop."""
-        attempt = Attempt(message.id, message.attempt, self._timeout)
+        attempt = Attempt(message.id, message.attempt, self._timeout, self._reject_unreadable)
         with consumer_span(message) as record:
             return record(self._run(self._find(message.type), message, attempt, None))
 
     def start(self, message: Message, loop: asyncio.AbstractEventLoop) -> tuple[Attempt, Future[Result]]:
         """Starts an async handler in `loop`, and any other in a thread. It can outlast its attempt."""
-        attempt = Attempt(message.id, message.attempt, self._timeout)
+        attempt = Attempt(message.id, message.attempt, self._timeout, self._reject_unreadable)
         handler = self._find(message.type)
 
         def run() -> Result:
@@ -124,8 +126,7 @@ class Handlers:
         for pattern, handler in self._by_pattern.items():
             if re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), message_type):
                 return handler
-        logger.warning("no handler for the type %r: the message is rejected", message_type)
-        return lambda _: Reject(f"no handler for the type {message_type}")
+        return lambda message: report_unreadable(message, "type", f"no handler for the type {message_type}")
 
     @contextmanager
     def _exclusive(self, message: Message, attempt: Attempt) -> Iterator[None]:

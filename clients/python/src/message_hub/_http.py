@@ -1,8 +1,8 @@
 """ASGI and WSGI applications around a function from headers and body to a response."""
 
 import json
-from collections.abc import Awaitable, Callable, Iterable, MutableMapping
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
 
@@ -20,18 +20,18 @@ MAX_BODY_BYTES = 4 << 20
 class Response:
     status: int
     body: bytes = b""
-    retry_after: int | None = None
+    extra_headers: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def state(cls, state: str) -> "Response":
         return cls(200, json.dumps({"state": state}).encode())
 
     @classmethod
-    def error(cls, status: int, reason: str, retry_after: int | None = None) -> "Response":
-        return cls(status, json.dumps({"reason": reason}).encode(), retry_after)
+    def error(cls, status: int, reason: str, headers: Mapping[str, str] | None = None) -> "Response":
+        return cls(status, json.dumps({"reason": reason}).encode(), headers or {})
 
     def headers(self) -> list[tuple[str, str]]:
-        headers = [] if self.retry_after is None else [("retry-after", str(self.retry_after))]
+        headers = list(self.extra_headers.items())
         if self.body:
             headers += [("content-type", "application/json"), ("content-length", str(len(self.body)))]
         return headers

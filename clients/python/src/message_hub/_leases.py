@@ -79,7 +79,8 @@ class Leases:
             "reason": failure.reason,
             "delay_seconds": failure.delay,
         }
-        await self._post(lease, "nack", body)
+        target = path("messages", lease.message_id, "nack")
+        await self._transport.run(Call("POST", target, body, headers=failure.headers()))
 
     async def release(self, lease: Lease) -> None:
         """Returns a message whose handler has not begun."""

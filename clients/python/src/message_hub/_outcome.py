@@ -11,6 +11,7 @@ from typing import Literal
 from ._attempt import AbortedError, CutOffError
 from ._json import NotAwaitedError, dumps, refuse_unfinished
 from ._message import Message, Reject, Retry
+from ._unreadable import UNREADABLE_HEADER, Part, Unreadable
 
 logger = logging.getLogger("message_hub")
 
@@ -31,11 +32,19 @@ class Failure:
     reason: str
     # Seconds until the retry; `None` leaves that to the service's backoff.
     delay: int | None = None
+    unreadable: Part | None = None
+
+    def headers(self) -> dict[str, str]:
+        return {UNREADABLE_HEADER: self.unreadable} if self.unreadable else {}
 
 
 def classify(message_id: str, error: BaseException) -> Failure:
     """Logs what the handler has not asked for."""
     match error:
+        case Unreadable(part=part):
+            return Failure(
+                "rejected" if isinstance(error, Reject) else "retry", _reason(error), unreadable=part
+            )
         case Reject():
             return Failure("rejected", _reason(error))
         case Retry(after=after):

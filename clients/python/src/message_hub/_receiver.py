@@ -39,6 +39,7 @@ class Receiver:
     `database` answers check-backs about an outbox, and `participant` the calls of transactions.
     After `handler_timeout` seconds, a handler has failed, and its message is retried.
     With `hub` and the database of an ORM, it prunes old records and recovers branches by itself.
+    `reject_unreadable` rejects a message without a handler or with an invalid content, even in a saga.
     """
 
     def __init__(
@@ -50,9 +51,12 @@ class Receiver:
         participant: Participant[Any] | None = None,
         handler_timeout: float | None = None,
         hub: "Hub | AsyncHub | None" = None,
+        reject_unreadable: bool = False,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else secret or []
-        self._handlers = Handlers(MemoryInbox() if inbox is None else inbox, handler_timeout)
+        self._handlers = Handlers(
+            MemoryInbox() if inbox is None else inbox, handler_timeout, reject_unreadable
+        )
         self._database = None if database is None else blocking(database)
         self._participant = participant
         self._hub = hub
@@ -158,9 +162,10 @@ def _respond(call_id: str, result: Result) -> Response:
 
     failure = classify(call_id, result)
     if failure.delay:
-        return Response.error(429, failure.reason, failure.delay)
+        return Response.error(429, failure.reason, {"retry-after": str(failure.delay)})
     # Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
-    return Response.error({"rejected": 422, "retry": 409, "error": 500}[failure.kind], failure.reason)
+    status = {"rejected": 422, "retry": 409, "error": 500}[failure.kind]
+    return Response.error(status, failure.reason, failure.headers())
 
 
 def _failed(error: Exception, headers: dict[str, str]) -> Response:

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 from typing import Any, get_args, get_origin, get_type_hints
 
 from ._json import dumps
-from ._message import Message, Reject
+from ._message import Message
+from ._unreadable import report_unreadable
 
 _MAX_PROBLEMS = 20
 
@@ -46,7 +47,7 @@ def _describe(problem: Mapping[str, Any], schema: str) -> str:
 
 
 def content_parser(handler: Callable[..., object]) -> Callable[[Message], Message] | None:
-    """For a handler that takes a `Message[Model]`: a function that validates, or raises `Reject`."""
+    """For a handler that takes a `Message[Model]`: a function that validates the content."""
     expected = _content_type(handler)
     if expected is Any:
         return None
@@ -56,7 +57,7 @@ def content_parser(handler: Callable[..., object]) -> Callable[[Message], Messag
         try:
             return replace(message, content=validate(message.content))
         except InvalidError as error:
-            raise Reject(f"the content is invalid: {error}") from None
+            raise report_unreadable(message, "content", f"the content is invalid: {error}") from None
 
     return parse
 

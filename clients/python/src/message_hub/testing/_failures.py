@@ -1,6 +1,8 @@
 """Raises the exception of a handler in the test that waits for it."""
 
 import asyncio
+from collections import deque
+from collections.abc import Callable
 from concurrent.futures import wait
 from functools import partial
 from typing import Any
@@ -12,6 +14,7 @@ from .._handlers import Result
 from .._message import Reject, Retry
 from .._runtime import submit
 from .._transport import AsyncTransport, Transport
+from .._unreadable import UnreadableMessage, UnreadableStep
 
 POLL_INTERVAL = 0.02
 
@@ -22,10 +25,28 @@ class Failures:
     def __init__(self) -> None:
         self._first: BaseException | None = None
         self._is_raised = False
+        # Only the hub knows whether it retries these: it does not if a caller wants the reply.
+        self._unhandled: deque[UnreadableMessage] = deque()
 
     def observe(self, result: Result) -> None:
-        if self._first is None and not isinstance(result, str | Reject | Retry | CutOffError):
-            self._first = result
+        if isinstance(result, UnreadableMessage) and result.part == "type":
+            self._unhandled.append(result)
+        elif isinstance(result, UnreadableStep) or not isinstance(result, str | Reject | Retry | CutOffError):
+            self._add(result)
+
+    def check_unhandled(self, read_status: Callable[[str], str]) -> None:
+        """A message without a handler is a failure if the hub retries it, which takes minutes."""
+        for _ in range(len(self._unhandled)):
+            error = self._unhandled.popleft()
+            match read_status(error.message_id):
+                case "retrying":
+                    self._add(error)
+                case "pending" | "delivering":
+                    self._unhandled.append(error)
+
+    def _add(self, error: BaseException) -> None:
+        if self._first is None:
+            self._first = error
 
     def raise_first(self) -> None:
         # A handler that uses a client of the test must not take it.

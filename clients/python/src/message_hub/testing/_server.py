@@ -61,7 +61,8 @@ class HubServer:
         """Consumes the messages of a pull service in the background, until the hub is closed.
 
         With `raise_errors`, a handler's exception other than `Retry` and `Reject` is raised in the test:
-        by `wait_until_idle`, by a client that waits, or else by `close`.
+        by `wait_until_idle`, by a client that waits, or else by `close`. So is the error for a message
+        that the hub retries because the receiver cannot read it.
         """
         if raise_errors:
             self._watch(receiver)
@@ -103,6 +104,8 @@ class HubServer:
             ]
             backlogs = self._backlogs()
             open_messages = {name: depth for name, (depth, _) in backlogs.items() if depth}
+            if open_messages:
+                self._failures.check_unhandled(self._status)
             self._failures.raise_first()
 
             # A handler may send to a service that was read already, so only two equal readings count.
@@ -116,6 +119,9 @@ class HubServer:
     def _watch(self, receiver: Receiver) -> None:
         receiver._handlers.observers.append(self._failures.observe)
         self._cleanup.callback(receiver._handlers.observers.remove, self._failures.observe)
+
+    def _status(self, message_id: str) -> str:
+        return str(self._operator.call("GET", f"/messages/{message_id}")["status"])
 
     def _backlogs(self) -> dict[str, tuple[int, int]]:
         services = self._operator.call("GET", "/services?limit=1000")["items"]
