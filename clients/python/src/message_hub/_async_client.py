@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from datetime import datetime
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
 
@@ -18,6 +18,9 @@ from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport
 from .types import MessageInput, RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
+
+if TYPE_CHECKING:
+    from .types import SagaEndInput
 
 ReplyT = TypeVar("ReplyT")
 
@@ -176,11 +179,14 @@ class AsyncHub:
         *,
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
+        on_end: "SagaEndInput | None" = None,
     ) -> str:
-        """Starts a saga. Returns its id once it is durable; the hub runs it from there."""
-        saga = await self._transport.run(
-            _calls.start_saga(self.service, steps, timeout_seconds, idempotency_key)
-        )
+        """Starts a saga. Returns its id once it is durable; the hub runs it from there.
+
+        With `on_end`, this service gets a message of that type when the saga is completed or compensated.
+        """
+        call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, idempotency_key)
+        saga = await self._transport.run(call)
         return str(saga["id"])
 
     async def wait_for_saga(self, saga_id: str, *, timeout: float = 30) -> SagaView:
@@ -200,9 +206,7 @@ class AsyncHub:
         self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None
     ) -> Any:
         """Makes any call below `/api/v1`. `message_hub.types` describes the bodies."""
-        return await self._transport.run(
-            Call(method.upper(), path, body, idempotency_key or _calls.new_key())
-        )
+        return await self._transport.run(_calls.custom(method.upper(), path, body, idempotency_key or None))
 
     async def aclose(self) -> None:
         """Stops the heartbeats, and closes the connections."""

@@ -77,8 +77,7 @@ class Transaction(_Batch):
     def _commit_call(self, metadata: Mapping[str, Any] | None, key: str | None) -> Call:
         self._is_closed = True
         body = {"participants": self._participants, "messages": self._messages, "metadata": metadata}
-        # The hub collects votes for up to ten seconds.
-        return Call("POST", "/transactions?mode=one_shot", body, key or _calls.new_key(), wait=10)
+        return _calls.commit(body, key or None)
 
 
 class _HeldBatch(_Batch):

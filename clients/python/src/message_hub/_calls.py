@@ -7,9 +7,10 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 from urllib.parse import quote, urlsplit
 
+from ._direct_writes import warn_in_transaction
 from ._errors import ReplyError, ReplyTimeoutError
 from ._json import loads
 from ._outcome import DROPPED_REPLY
@@ -26,6 +27,9 @@ from .types import (
     ScheduleInput,
     TransactionsInput,
 )
+
+if TYPE_CHECKING:
+    from .types import SagaEndInput
 
 # Proxies cut a silent connection, often after 30 or 60 seconds.
 _MAX_WAIT = 25
@@ -88,6 +92,14 @@ class Call:
     headers: dict[str, str] = field(default_factory=dict)
 
     @property
+    def message_type(self) -> str | None:
+        """For the producer span: the type of all messages of the call, unless they have several."""
+        if self.destination is None:
+            return None
+        first, *others = (one.get("message_type") for one in self.body.get("messages", [self.body]))
+        return first if isinstance(first, str) and all(other == first for other in others) else None
+
+    @property
     def is_idempotent(self) -> bool:
         """The hub remembers no key for a test message, or for a transfer to whichever node."""
         route = self.path.partition("?")[0]
@@ -121,14 +133,12 @@ def send(
 ) -> Call:
     body = message(sender, recipient, message_type, content, options)
     key = body.pop("idempotency_key", None)
-    return Call("POST", "/messages", body, _key_or_new(key), destination=destination([body]))
+    return _write("/messages", body, key, destination=destination([body]))
 
 
 def send_batch(sender: str, messages: Sequence[MessageInput], key: str | None) -> Call:
     body = {"messages": [{"sender_service": sender, **dict(sorted(one.items()))} for one in messages]}
-    return Call(
-        "POST", "/messages/batch?atomic=true", body, _key_or_new(key), destination=destination(messages)
-    )
+    return _write("/messages/batch?atomic=true", body, key, destination=destination(messages))
 
 
 def destination(messages: Sequence[Mapping[str, Any]]) -> str:
@@ -137,8 +147,24 @@ def destination(messages: Sequence[Mapping[str, Any]]) -> str:
     return str(names.pop()) if len(names) == 1 else ""
 
 
-def _key_or_new(key: object) -> str:
-    return new_key() if key is None else str(key)
+def commit(body: Mapping[str, object], key: str | None) -> Call:
+    # The hub collects votes for up to ten seconds.
+    return _write("/transactions?mode=one_shot", body, key, wait=10)
+
+
+def custom(method: str, target: str, body: object, key: str | None) -> Call:
+    if method == "POST":
+        return _write(target, body, key)
+    return Call(method, target, body, key or new_key())
+
+
+def _write(
+    target: str, body: object, key: object, *, wait: float = 0, destination: str | None = None
+) -> Call:
+    if key is None:
+        warn_in_transaction(target, body)
+        key = new_key()
+    return Call("POST", target, body, str(key), wait=wait, destination=destination)
 
 
 def subscribe(
@@ -156,11 +182,25 @@ def subscribe(
     return Call("PUT", path("topics", topic, "subscriptions", service), body)
 
 
+def saga(
+    steps: Sequence[SagaStepInput], timeout_seconds: int | None, on_end: "SagaEndInput | None"
+) -> dict[str, object]:
+    body: dict[str, object] = {"timeout_seconds": timeout_seconds, "steps": steps}
+    # A hub before 0.5 refuses the field, even as null.
+    if on_end is not None:
+        body["on_end"] = on_end
+    return body
+
+
 def start_saga(
-    sender: str, steps: Sequence[SagaStepInput], timeout_seconds: int | None, key: str | None
+    sender: str,
+    steps: Sequence[SagaStepInput],
+    timeout_seconds: int | None,
+    on_end: "SagaEndInput | None",
+    key: str | None,
 ) -> Call:
-    body = {"sender_service": sender, "timeout_seconds": timeout_seconds, "steps": steps}
-    return Call("POST", "/sagas", body, _key_or_new(key))
+    body = {"sender_service": sender, **saga(steps, timeout_seconds, on_end)}
+    return _write("/sagas", body, key)
 
 
 def saga_polls(saga_id: str, timeout: float) -> Iterator[Call]:

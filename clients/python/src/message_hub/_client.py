@@ -4,7 +4,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
 
@@ -19,6 +19,9 @@ from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import Transport
 from .types import MessageInput, RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
+
+if TYPE_CHECKING:
+    from .types import SagaEndInput
 
 ReplyT = TypeVar("ReplyT")
 
@@ -187,9 +190,14 @@ class Hub:
         *,
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
+        on_end: "SagaEndInput | None" = None,
     ) -> str:
-        """Starts a saga. Returns its id once it is durable; the hub runs it from there."""
-        saga = self._transport.run(_calls.start_saga(self.service, steps, timeout_seconds, idempotency_key))
+        """Starts a saga. Returns its id once it is durable; the hub runs it from there.
+
+        With `on_end`, this service gets a message of that type when the saga is completed or compensated.
+        """
+        call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, idempotency_key)
+        saga = self._transport.run(call)
         return str(saga["id"])
 
     def wait_for_saga(self, saga_id: str, *, timeout: float = 30) -> SagaView:
@@ -207,7 +215,7 @@ class Hub:
 
     def call(self, method: str, path: str, body: object = None, *, idempotency_key: str | None = None) -> Any:
         """Makes any call below `/api/v1`. `message_hub.types` describes the bodies."""
-        return self._transport.run(Call(method.upper(), path, body, idempotency_key or _calls.new_key()))
+        return self._transport.run(_calls.custom(method.upper(), path, body, idempotency_key or None))
 
     def close(self) -> None:
         """Stops the heartbeats, and closes the connections."""

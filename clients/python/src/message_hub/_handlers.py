@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ._attempt import Attempt, current_attempt
+from ._django_connections import close_broken_async_connections
 from ._exits import ForkBoundary
 from ._inbox import Inbox
 from ._message import Message, Retry
@@ -162,6 +163,7 @@ class Handlers:
 async def _supervise(work: Awaitable[object], attempt: Attempt) -> object:
     """Runs an async handler as a task. Once that is cancelled, its result does not count."""
     attempt.is_async = True
+    close_broken_async_connections()
     task = asyncio.create_task(_capture(work))
     try:
         return await attempt.wait_for(task)

@@ -2,21 +2,25 @@
 
 import inspect
 import logging
-import re
 import sqlite3
 import time
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from typing_extensions import Unpack
 
-from ._calls import MessageOptions, destination
+from ._calls import MessageOptions, destination, saga
 from ._json import dumps, loads
+from ._outgoing_checks import check_message, check_saga
 from ._pruning import timestamp_before
 from ._scope import Scope, open_scopes
 from ._tracing import Inherited, inherited, producer_span
+from .types import SagaStepInput
+
+if TYPE_CHECKING:
+    from .types import SagaEndInput
 
 logger = logging.getLogger("message_hub")
 
@@ -35,9 +39,6 @@ Writer = Callable[[Entry], None]
 
 NO_TRANSACTION = "`outgoing` needs an open transaction"
 NOT_BEGUN = f"{NO_TRANSACTION}: call it after `begin` or your first write, and before the commit"
-
-_MAX_KEY_CHARS = {"idempotency_key": 255, "ordering_key": 128}
-_CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 _RELAY_DELAY = timedelta(minutes=1)
 _next_relay_check = 0.0
@@ -61,30 +62,34 @@ class Outgoing:
         """Adds a message to a topic."""
         self._add({"topic": topic, "message_type": message_type, "content": content}, options)
 
+    def start_saga(
+        self,
+        steps: Sequence[SagaStepInput],
+        *,
+        timeout_seconds: int | None = None,
+        idempotency_key: str | None = None,
+        on_end: "SagaEndInput | None" = None,
+    ) -> None:
+        """Adds the start of a saga. It has no id before the commit: use `on_end` to learn how it ends."""
+        row: dict[str, object] = {"saga": saga(steps, timeout_seconds, on_end)}
+        if idempotency_key is not None:
+            row["idempotency_key"] = idempotency_key
+
+        text = dumps(row)
+        check_saga(loads(text))
+        self._write(Entry(text, None, inherited()))
+
     def _add(self, message: dict[str, object], options: MessageOptions) -> None:
-        # The hub would refuse these only after the commit.
         if unknown := options.keys() - MessageOptions.__optional_keys__:
             raise TypeError(f"a message has no option {min(unknown)}")
-        _checked_key(options, "idempotency_key")
-        ordering_key = _checked_key(options, "ordering_key")
-        if ordering_key and _CONTROL_CHARACTER.search(ordering_key):
-            raise ValueError("ordering_key must have no control characters")
 
-        with producer_span(destination([message])):
-            self._write(Entry(dumps(message | dict(sorted(options.items()))), ordering_key, inherited()))
+        row = message | dict(sorted(options.items()))
+        # The content can be large, and no check reads it.
+        fields = loads(dumps(row | {"content": None}))
+        check_message(fields)
 
-
-def _checked_key(options: MessageOptions, name: str) -> str | None:
-    """The key as the hub gets it: a `UUID` or an enum becomes a string."""
-    if (value := options.get(name)) is None:
-        return None
-
-    key = loads(dumps(value))
-    if not isinstance(key, str):
-        raise TypeError(f"{name} must be a string")
-    if not 1 <= len(key) <= _MAX_KEY_CHARS[name]:
-        raise ValueError(f"{name} must have 1 to {_MAX_KEY_CHARS[name]} characters")
-    return key
+        with producer_span(destination([message]), fields["message_type"]):
+            self._write(Entry(dumps(row), fields.get("ordering_key"), inherited()))
 
 
 def outgoing(transaction: object) -> Outgoing:

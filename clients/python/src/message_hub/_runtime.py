@@ -3,7 +3,6 @@
 import asyncio
 import contextvars
 import os
-import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -11,6 +10,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, Generic, TypeVar
 
+from ._django_connections import release_connections
 from ._exits import contain_exits
 
 T = TypeVar("T")
@@ -84,14 +84,7 @@ def _work(queue: SimpleQueue[_Work]) -> None:
 
         # Idle before the result is out, so that the next message gets this thread.
         try:
-            _release_django_connections()
+            release_connections()
             _idle_workers.get().append(queue)
         finally:
             finish()
-
-
-def _release_django_connections() -> None:
-    """Django binds connections to threads, and returns them to its pool only at the end of a request."""
-    close = getattr(sys.modules.get("django.db"), "close_old_connections", None)
-    if close and sys.modules["django.conf"].settings.configured:
-        close()

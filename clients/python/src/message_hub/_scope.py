@@ -52,6 +52,11 @@ def open_scopes() -> list[Scope]:
     return [scope for scope in _scopes.get() if scope.is_open and scope.owner == _owner()]
 
 
+def is_in_transaction() -> bool:
+    """Whether the caller has the context of any open transaction, in whichever thread or task."""
+    return any(scope.is_open for scope in _scopes.get())
+
+
 def is_in_context(connection: object) -> bool:
     """Whether the caller has the context of the connection's transaction, in whichever thread or task."""
     return any(scope.is_open and scope.connection is connection for scope in _scopes.get())

@@ -62,10 +62,10 @@ def inherited() -> Inherited:
     return Inherited(**carrier, correlation_id=received.correlation_id) if carrier else received
 
 
-def producer_span(destination: str | None) -> AbstractContextManager[_Recorder]:
+def producer_span(destination: str | None, message_type: str | None) -> AbstractContextManager[_Recorder]:
     if destination is None or not _trace_api():
         return nullcontext(_Recorder())
-    return _span("send", destination, {}, kind=_trace_api().SpanKind.PRODUCER)
+    return _span("send", destination, {"hub.message_type": message_type}, kind=_trace_api().SpanKind.PRODUCER)
 
 
 @contextmanager
@@ -93,6 +93,7 @@ def untraced() -> AbstractContextManager[object]:
 
 def _process_span(message: Message, received: Inherited) -> AbstractContextManager[_Recorder]:
     attributes = {
+        "hub.message_type": message.type,
         "messaging.message.id": message.id,
         "messaging.message.conversation_id": received.correlation_id,
         "messaging.destination.subscription.name": message.topic and message.target,

@@ -36,7 +36,7 @@ class Transport:
         self._clients = PerProcess(_client_factory(httpx.Client, config))
 
     def run(self, call: Call) -> Any:
-        with producer_span(call.destination) as record:
+        with producer_span(call.destination, call.message_type) as record:
             return record(self._run(call))
 
     def _run(self, call: Call) -> Any:
@@ -63,7 +63,7 @@ class AsyncTransport:
         self._by_loop: PerProcess[dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]]] = PerProcess(dict)
 
     async def run(self, call: Call) -> Any:
-        with producer_span(call.destination) as record:
+        with producer_span(call.destination, call.message_type) as record:
             return record(await self._run(call))
 
     async def _run(self, call: Call) -> Any:
