@@ -33,6 +33,8 @@ export class Attempt {
   readonly message: Message;
   /** The topic, or else the service. */
   readonly destination: string | undefined;
+  /** The option `rejectUnreadable` of the receiver that runs it. */
+  rejectsUnreadable = false;
   readonly #marker = new StackMarker();
   #timeoutMs: number | undefined;
   #isSignalUsed = false;

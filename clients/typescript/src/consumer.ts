@@ -127,6 +127,8 @@ export class Consumer {
     try {
       const { messages } = await this.transport.run<Schemas["ReceivedBatch"]>("POST", target, {
         body,
+        // This release may have the fix for what has failed, so the hub brings those retries forward.
+        headers: this.#hasReceived ? {} : { "hub-consumer-started": "true" },
         waitMs: POLL_MS,
         signal,
       });

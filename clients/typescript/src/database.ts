@@ -99,7 +99,7 @@ export class Database<Connection> {
       );
     };
 
-    // An invalid action must be recorded as refused, or its compensation would be rejected, too.
+    // The record comes first: neither a repeat nor a compensation with nothing to undo needs its content.
     validateInside.set(wrapped, (schema) => this.once(validating(schema, handler)));
     return wrapped;
   }

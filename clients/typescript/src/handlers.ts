@@ -3,9 +3,10 @@
 import type { Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import type { Inbox } from "./inbox.js";
-import { Reject, type Handler, type Message } from "./message.js";
+import type { Handler, Message } from "./message.js";
 import { awaitResult, classify, encodeReply, type Outcome } from "./outcome.js";
 import { traceProcess } from "./tracing.js";
+import { reportUnreadable } from "./unreadable.js";
 
 /** The type of the messages that `message-hub services test` sends. */
 const TEST_TYPE = "hub.test";
@@ -19,6 +20,7 @@ export class Handlers {
     private readonly inbox: Inbox,
     private readonly logger: Logger,
     private readonly timeoutMs: number | undefined,
+    private readonly rejectsUnreadable: boolean,
   ) {}
 
   get size(): number {
@@ -48,12 +50,15 @@ export class Handlers {
 
   /** Resolves to the reply as JSON. */
   runOrThrow(attempt: Attempt): Promise<string> {
+    attempt.rejectsUnreadable = this.rejectsUnreadable;
     return traceProcess(attempt, () => attempt.run(() => this.#handle(attempt), this.timeoutMs));
   }
 
   async #handle(attempt: Attempt): Promise<string> {
     const { message } = attempt;
     const handler = this.#find(message.type);
+    if (!handler) throw reportUnreadable(message, "type", `no handler for the type ${message.type}`);
+
     const recalled = await this.inbox.get(message.id);
     if (recalled) return recalled;
 
@@ -66,15 +71,14 @@ export class Handlers {
     return reply;
   }
 
-  #find(type: string): Handler {
+  #find(type: string): Handler | undefined {
     const exact = this.#byPattern.get(type);
     if (exact) return exact.handler;
     if (type === TEST_TYPE) return () => undefined;
     for (const { matcher, handler } of this.#byPattern.values()) {
       if (matcher.test(type)) return handler;
     }
-    this.logger.warn(`no handler for the type ${type}: the message is rejected`);
-    throw new Reject(`no handler for the type ${type}`);
+    return undefined;
   }
 
   async #record(message: Message, reply: string): Promise<void> {

@@ -6,6 +6,7 @@ import { DROPPED_REPLY, NO_REPLY, type Failure } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { sleep } from "./timers.js";
 import { path, type Transport } from "./transport.js";
+import { unreadableHeaders } from "./unreadable.js";
 
 /** After an outage, the hub waits only ten seconds for an extension. */
 const RETRY_MS = 1000;
@@ -78,9 +79,10 @@ export class Leases {
     }
   }
 
-  async nack({ id, attempt }: Lease, { kind, reason, delaySeconds }: Failure): Promise<void> {
+  async nack({ id, attempt }: Lease, { kind, reason, delaySeconds, unreadable }: Failure): Promise<void> {
     const body = { attempt, reject: kind === "rejected", reason, delay_seconds: delaySeconds };
-    await this.#post(path("messages", id, "nack"), body);
+    const headers = unreadableHeaders(unreadable);
+    await this.transport.run("POST", path("messages", id, "nack"), { body, headers, signal: this.signal });
   }
 
   /** Returns a message whose handler has not begun. */

@@ -6,6 +6,7 @@ import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import { isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, type Message } from "./message.js";
+import { unreadablePart, type UnreadablePart } from "./unreadable.js";
 
 export const NO_REPLY = "null";
 /** What an inbox records for a reply that the hub cannot take. Both SDKs read it. */
@@ -26,6 +27,8 @@ export interface Failure {
   reason: string;
   /** Without it, the service's backoff applies. */
   delaySeconds?: number;
+  /** From 0.5 on, the hub acts on this instead of `kind`. */
+  unreadable?: UnreadablePart;
 }
 
 /** The reply as JSON, or the failure. */
@@ -34,7 +37,8 @@ export type Outcome = string | Failure;
 /** Logs what the handler has not asked for. */
 export function classify(id: string, error: unknown, logger: Logger): Failure {
   const reason = failureReason(error);
-  if (error instanceof Reject) return { kind: "rejected", reason };
+  const unreadable = unreadablePart(id, error);
+  if (error instanceof Reject) return { kind: "rejected", reason, unreadable };
   if (error instanceof AbortedError) {
     logger.warn(`${id} is not done: ${reason}`);
     if (!error.isCutOff) return { kind: "error", reason };
@@ -44,6 +48,7 @@ export function classify(id: string, error: unknown, logger: Logger): Failure {
     return {
       kind: "retry",
       reason,
+      unreadable,
       delaySeconds: after && Math.ceil(Math.min(Math.max(after, 0), MAX_DELAY_SECONDS)),
     };
   }

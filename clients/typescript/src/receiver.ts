@@ -21,6 +21,7 @@ import type { Handler } from "./message.js";
 import { DROPPED_REPLY, failureReason, NO_REPLY, type Outcome } from "./outcome.js";
 import type { Participant } from "./participant.js";
 import { DAY_MS } from "./timers.js";
+import { unreadableHeaders } from "./unreadable.js";
 import { withSchema, type StandardSchema } from "./validation.js";
 import { Verifier, type HubCall } from "./webhooks.js";
 
@@ -36,6 +37,8 @@ export interface ReceiverOptions {
   participant?: Participant<unknown, any>;
   /** After this time, a handler has failed, and its message is retried. Default: no limit. */
   handlerTimeoutMs?: number;
+  /** Rejects a message at once if it has no handler or does not fit the schema, even in a saga. Default: false. */
+  rejectUnreadable?: boolean;
   /** Default: `console`. */
   logger?: Logger;
 }
@@ -56,6 +59,7 @@ export class Receiver {
     database,
     participant,
     handlerTimeoutMs,
+    rejectUnreadable = false,
     logger = console,
     ...rest
   }: ReceiverOptions = {}) {
@@ -63,7 +67,7 @@ export class Receiver {
     if (database instanceof Promise) throw new TypeError("database is a promise: await it");
     if (handlerTimeoutMs !== undefined) inRange("handlerTimeoutMs", handlerTimeoutMs, 1, 7 * DAY_MS);
 
-    this.handlers = new Handlers(inbox, logger, handlerTimeoutMs);
+    this.handlers = new Handlers(inbox, logger, handlerTimeoutMs, rejectUnreadable);
     this.#secrets = [secret].flat();
     this.database = database;
     this.#participant = participant;
@@ -72,7 +76,7 @@ export class Receiver {
 
   /** Registers the handler of a type, in which `*` stands for any characters. Nothing checks `Content` at run time. */
   on<Content = unknown>(type: string, handler: Handler<Content>): this;
-  /** The handler gets the output of the schema. A content that does not fit is rejected. */
+  /** The handler gets the output of the schema. A content that does not fit is rejected, or retried in a saga. */
   on<Content>(type: string, schema: StandardSchema<Content>, handler: Handler<Content>): this;
   on(type: string, ...args: [Handler] | [StandardSchema, Handler]): this {
     if (typeof args.at(-1) !== "function") throw new TypeError("the last argument must be the handler");
@@ -136,8 +140,12 @@ function toResponse(outcome: Outcome): Response {
   if (typeof outcome === "string")
     return new Response(outcome, { headers: { "content-type": "application/json" } });
 
-  const { kind, reason, delaySeconds } = outcome;
+  const { kind, reason, delaySeconds, unreadable } = outcome;
   if (delaySeconds) return errorResponse(429, reason, { "retry-after": String(delaySeconds) });
   // Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
-  return errorResponse({ rejected: 422, retry: 409, error: 500 }[kind], reason);
+  return errorResponse(
+    { rejected: 422, retry: 409, error: 500 }[kind],
+    reason,
+    unreadableHeaders(unreadable),
+  );
 }

@@ -33,6 +33,7 @@ const UNTRUSTED = /CERT|UNABLE_TO_VERIFY/;
 export interface Call {
   body?: unknown;
   idempotencyKey?: string;
+  headers?: Record<string, string>;
   /** How long a node may wait before it responds. */
   waitMs?: number;
   /** For all attempts; by default, the client's timeout and `waitMs`. */
@@ -96,6 +97,7 @@ export class Transport {
     for (let attempts = 1; !signal?.aborted; attempts++) {
       const headers = {
         ...inherited,
+        ...call.headers,
         ...(body !== undefined && { "content-type": "application/json" }),
         "idempotency-key": encodeURI(idempotencyKey),
       };

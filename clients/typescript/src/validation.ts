@@ -1,6 +1,7 @@
 /** Checks bodies with any library that implements Standard Schema (https://standardschema.dev). */
 
-import { Reject, type Handler, type Message } from "./message.js";
+import type { Handler, Message } from "./message.js";
+import { reportUnreadable } from "./unreadable.js";
 
 interface Issue {
   readonly message: string;
@@ -33,11 +34,11 @@ export function validating<Content, Rest extends unknown[]>(
   schema: StandardSchema,
   handler: (message: Message<Content>, ...rest: Rest) => unknown,
 ): (message: Message, ...rest: Rest) => Promise<unknown> {
-  const reject = (fields: string) => new Reject(`the content is invalid: ${fields}`);
-
   return async (message, ...rest) => {
     // In place, because a copy would read `signal`, which tells the attempt that the handler can stop.
-    message.content = await validate(schema, message.content, reject);
+    message.content = await validate(schema, message.content, (fields) =>
+      reportUnreadable(message, "content", `the content is invalid: ${fields}`),
+    );
     return handler(message as Message<Content>, ...rest);
   };
 }
