@@ -196,7 +196,7 @@ def test_a_forked_child_ends_with_its_handler(hub, consumer, message_type):
 
 def test_an_exit_in_a_task_of_a_handler_fails_only_its_message(hub, consumer):
     [attempt] = ended(hub, hub.send(consumer.name, "exit", None, max_retries=0))["attempts"]
-    assert attempt["response"] == "the handler raised RuntimeError"
+    assert attempt["response"].startswith("the handler raised RuntimeError ")
     assert hub.request(consumer.name, "ping", None, timeout=20) == "pong"
 
 

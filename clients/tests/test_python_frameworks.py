@@ -7,7 +7,9 @@ from functools import partial
 
 import pytest
 
+import message_hub
 from message_hub import schema
+from message_hub.testing import deliver
 from orms import async_url, django_settings, on_postgres, query, run_script
 from support import ROOT, SECRET, Process, http, run
 
@@ -93,3 +95,21 @@ def test_fastapi_and_django_exchange_messages_by_push_and_by_pull(hub_server, da
         shop.expect("Application shutdown complete")
 
     assert query(database_url, "SELECT invoice FROM orders ORDER BY id") == [1, 2]
+
+
+def test_fastapi_passes_the_test_of_its_page(tmp_path, monkeypatch):
+    save_files("docs/fastapi.md", tmp_path)
+    monkeypatch.setenv("SHOP_DATABASE", "sqlite+aiosqlite:///test.db")
+
+    assert "1 passed" in run(sys.executable, "-m", "pytest", cwd=tmp_path)
+
+
+def test_the_saga_participant_of_the_manual_passes_the_test_of_its_compensation(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.S)
+    names = vars(message_hub) | {"secret": SECRET, "deliver": deliver}
+    for marker in ("wallet.db", "def refund", "def test_a_refund"):
+        [block] = [block for block in blocks if marker in block]
+        exec(block, names)
+
+    names["test_a_refund_undoes_its_charge"]()

@@ -47,5 +47,8 @@ def test_opentelemetry_gets_producer_and_consumer_spans_but_none_for_polls(tmp_p
     assert len({span["attributes"]["messaging.message.id"] for span in consumers}) == len(WAYS) + 1
     assert root["attributes"]["messaging.system"] == "message_hub"
 
+    sent = [span["attributes"]["hub.message_type"] for span in spans if span["name"] == "send shop"]
+    assert set(sent) < {span["attributes"]["hub.message_type"] for span in consumers} == {*WAYS, "own"}
+
     everything = json.dumps(result["spans"])
     assert [path in everything for path in ("/register", "/receive", "/check-backs")] == [True, False, False]

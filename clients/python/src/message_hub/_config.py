@@ -3,9 +3,11 @@
 import os
 import re
 import ssl
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from weakref import WeakSet
 
 import httpx
 
@@ -24,7 +26,7 @@ class TokenError(Exception):
     """The token function has failed. Its own error is the cause."""
 
 
-@dataclass
+@dataclass(eq=False)
 class Config:
     urls: list[str]
     token: Token = field(repr=False)
@@ -39,14 +41,15 @@ class Config:
     ) -> "Config":
         if timeout <= 0:
             raise ValueError("timeout must be more than 0 seconds")
-        url = url or os.environ.get("MESSAGE_HUB_URL", "")
-        parts = re.split(r"[,\s]+", url) if isinstance(url, str) else url
-        return cls(
-            urls=[_base_url(part) for part in map(clean, parts) if part] or [_DEFAULT_URL],
+        config = cls(
+            urls=_parse_urls(url or os.environ.get("MESSAGE_HUB_URL", "")),
             token=os.environ.get("MESSAGE_HUB_TOKEN", "") if token is None else token,
             timeout=timeout,
             ca_file=ca_file or clean(os.environ.get("MESSAGE_HUB_CA_FILE", "")) or None,
         )
+        if not url:
+            _from_environment.add(config)
+        return config
 
     def authorization(self) -> dict[str, str]:
         if not callable(self.token):
@@ -61,6 +64,30 @@ class Config:
         if self.ca_file:
             context.load_verify_locations(Path(self.ca_file).expanduser().resolve(strict=True))
         return context
+
+
+_from_environment: WeakSet[Config] = WeakSet()
+
+
+@contextmanager
+def redirecting_clients(url: str, token: str) -> Iterator[None]:
+    """Points the existing clients without a `url` of their own at the hub of a test."""
+    originals = {config: replace(config) for config in _from_environment}
+    for config in originals:
+        config.urls = _parse_urls(url)
+        config.token = token
+
+    try:
+        yield
+    finally:
+        for config, original in originals.items():
+            config.urls = original.urls
+            config.token = original.token
+
+
+def _parse_urls(url: str | Sequence[str]) -> list[str]:
+    parts = re.split(r"[,\s]+", url) if isinstance(url, str) else url
+    return [_base_url(part) for part in map(clean, parts) if part] or [_DEFAULT_URL]
 
 
 def _bearer(token: str) -> dict[str, str]:

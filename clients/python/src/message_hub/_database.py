@@ -20,6 +20,7 @@ from ._pruning import RETENTION, Pruner, timestamp_before
 from ._runtime import submit
 from ._saga_steps import run_step
 from ._scope import Scope, enclosing_scope, run_for_message
+from ._signatures import check_once_handler
 from ._validation import content_parser
 from ._warnings import warn_once
 
@@ -77,6 +78,7 @@ class Database(ABC, Generic[ConnectionT]):
         action never after its compensation. Use it for both handlers.
         """
         self._check_function(handler)
+        check_once_handler(handler)
         parse = content_parser(handler)
 
         # Only a message that is to run is validated: a repeat or a needless compensation must succeed.

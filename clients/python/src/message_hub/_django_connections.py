@@ -6,7 +6,8 @@ Nothing here imports Django into a program that does not use it.
 import logging
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from contextvars import Context, copy_context
 from typing import Any
 
 logger = logging.getLogger("message_hub")
@@ -33,6 +34,21 @@ def release_connections() -> None:
 def close_broken_async_connections() -> None:
     """Before an async handler. All of them share these connections, so one that works must stay open."""
     _for_async_connections(_close_if_broken)
+
+
+def context_outside_request() -> Context:
+    """Under ASGI, async queries would go to the thread of the request, which is waiting for their handler."""
+    current = copy_context()
+    asgiref = sys.modules.get("asgiref.sync")
+    if asgiref is None or (request := asgiref.SyncToAsync.thread_sensitive_context) not in current:
+        return current
+
+    context = Context()
+    for variable, value in current.items():
+        # Behind blocking middleware, a `Local` of asgiref names that thread, too.
+        if variable is not request and variable.name != "asgiref.local":
+            context.run(variable.set, value)
+    return context
 
 
 @contextmanager
@@ -70,7 +86,9 @@ def _for_async_connections(action: Callable[[Any], None]) -> None:
             logger.exception("cannot close a connection of Django")
 
     # Nothing waits for it, because the long query of one handler would delay those that need no database.
-    SyncToAsync.single_thread_executor.submit(run)
+    # Once the main thread has ended, the executor refuses this job, and any further query.
+    with suppress(RuntimeError):
+        SyncToAsync.single_thread_executor.submit(run)
 
 
 def _connections() -> list[Any]:

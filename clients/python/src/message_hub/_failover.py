@@ -40,14 +40,16 @@ class Failover:
     def __init__(self, config: Config, call: Call) -> None:
         self._config = config
         self._call = call
+        # A call that outlasts a test must not follow its client to another hub.
+        self._urls = config.urls
         self._body = None if call.body is None else dumps(call.body).encode()
         may_send = call.method == "POST" and call.path.startswith(_SENDING_PATHS)
         self._inherited = inherited().headers() if may_send else {}
         timeout = call.timeout or config.timeout + call.wait
         self._deadline = time.monotonic() + timeout
         # A node that hangs must leave time for the others.
-        self._attempt_timeout = call.wait + min(timeout, config.timeout) / len(config.urls)
-        self.node = config.preferred
+        self._attempt_timeout = call.wait + min(timeout, config.timeout) / len(self._urls)
+        self.node = config.preferred % len(self._urls)
         self._failures = 0
         self._backoff = _INITIAL_BACKOFF
         self._retry_after = 0.0
@@ -55,6 +57,10 @@ class Failover:
         self._problem: dict[str, Any] = {}
         self._token_error: BaseException | None = None
         self.result: Any = None
+
+    @property
+    def url(self) -> str:
+        return self._urls[self.node]
 
     def request(self) -> httpx.Request:
         """The next attempt."""
@@ -65,7 +71,7 @@ class Failover:
             headers["Content-Type"] = "application/json"
         seconds = max(min(self._attempt_timeout, self._deadline - time.monotonic()), _MIN_ATTEMPT_TIME)
         timeout = httpx.Timeout(seconds, connect=min(seconds, _CONNECT_TIMEOUT))
-        url = f"{self._config.urls[self.node]}/api/v1{self._call.path}"
+        url = f"{self.url}/api/v1{self._call.path}"
         return httpx.Request(
             self._call.method,
             url,
@@ -86,7 +92,7 @@ class Failover:
             return None
 
         is_from_hub = isinstance(body, dict) and str(body.get("code")).startswith("HUB-")
-        detail = f"{self._config.urls[self.node]} responded with {status}, but not like a Message Hub"
+        detail = f"{self.url} responded with {status}, but not like a Message Hub"
         self._problem = body if is_from_hub else {"status": status, "detail": detail}
         is_unknown = (
             self._problem.get("outcome") == "unknown"
@@ -116,13 +122,13 @@ class Failover:
         if "code" not in self._problem:
             cause = str(error) or type(error).__name__
             self._problem = {
-                "detail": f"no response from {self._config.urls[self.node]}: {cause}",
+                "detail": f"no response from {self.url}: {cause}",
                 "cure": _UNTRUSTED if "CERTIFICATE_VERIFY_FAILED" in cause else _UNREACHABLE,
             }
         return self._next_delay()
 
     def _next_delay(self) -> float:
-        nodes = len(self._config.urls)
+        nodes = len(self._urls)
         self._failures += 1
         self.node = self._config.preferred = (self.node + 1) % nodes
         if self._may_have_succeeded and not self._call.is_idempotent:

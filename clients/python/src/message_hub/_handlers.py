@@ -16,7 +16,8 @@ from ._exits import ForkBoundary
 from ._inbox import Inbox
 from ._message import Message, Retry
 from ._outcome import encode_reply
-from ._runtime import PerProcess, background_loop, in_thread, submit
+from ._runtime import PerProcess, background_loop, in_thread, run_in_loop, submit
+from ._signatures import check_handler
 from ._tracing import consumer_span
 from ._unreadable import report_unreadable
 from ._validation import validating
@@ -50,6 +51,7 @@ class Handlers:
     def add(self, pattern: str, handler: Handler) -> None:
         if pattern in self._by_pattern:
             raise ValueError(f"{pattern!r} has a handler already")
+        check_handler(handler)
         self._by_pattern[pattern] = validating(handler)
 
     def run(self, message: Message) -> Result:
@@ -91,10 +93,7 @@ class Handlers:
                 with ForkBoundary():
                     result = handler(message)
                 if inspect.iscoroutine(result):
-                    supervised = _supervise(result, attempt)
-                    result = asyncio.run_coroutine_threadsafe(
-                        supervised, loop or background_loop.get()
-                    ).result()
+                    result = run_in_loop(_supervise(result, attempt), loop or background_loop.get())
 
                 reply = encode_reply(message, attempt.interruption or result)
                 self._record(message, reply)

@@ -34,7 +34,8 @@ class Heartbeats:
         self._stopped.set()
 
     def _run(self, heartbeat: Call, interval: float, registration: Call, stopped: threading.Event) -> None:
-        with closing(Transport(self._config)) as transport:
+        # A copy, so that the heartbeats of a test never register the service at another hub.
+        with closing(Transport(replace(self._config))) as transport:
             while not stopped.wait(interval):
                 try:
                     _send(transport, heartbeat, registration)

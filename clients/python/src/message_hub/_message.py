@@ -95,7 +95,7 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
         content=envelope["content"],
         sender=envelope["sender_service"],
         metadata=envelope["metadata"],
-        created_at=_parse_time(envelope["created_at"]),
+        created_at=parse_time(envelope["created_at"]),
         attempt=envelope["attempt"],
         ordering_key=envelope.get("ordering_key"),
         topic=envelope.get("topic"),
@@ -104,10 +104,10 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
         tracestate=envelope.get("tracestate"),
         target=envelope.get("target_service"),
         saga=SagaContext(saga["id"], saga["step"], saga["phase"], saga["replies"]) if saga else None,
-        schedule=ScheduleRun(schedule["name"], _parse_time(schedule["scheduled_at"])) if schedule else None,
+        schedule=ScheduleRun(schedule["name"], parse_time(schedule["scheduled_at"])) if schedule else None,
     )
 
 
-def _parse_time(text: str) -> datetime:
+def parse_time(text: str) -> datetime:
     # Python 3.10 does not read the Z.
     return datetime.fromisoformat(text.replace("Z", "+00:00"))

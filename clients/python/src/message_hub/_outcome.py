@@ -11,6 +11,7 @@ from typing import Literal
 from ._attempt import AbortedError, CutOffError
 from ._json import NotAwaitedError, dumps, refuse_unfinished
 from ._message import Message, Reject, Retry
+from ._origin import describe_origin
 from ._unreadable import UNREADABLE_HEADER, Part, Unreadable
 
 logger = logging.getLogger("message_hub")
@@ -58,10 +59,10 @@ def classify(message_id: str, error: BaseException) -> Failure:
             return Failure("error", str(error))
         case _:
             logger.error("the handler of %s failed", message_id, exc_info=error)
-            return Failure("error", f"the handler raised {type(error).__name__}")
+            return Failure("error", _reason(f"the handler raised {describe_origin(error)}"))
 
 
-def _reason(error: Exception) -> str:
+def _reason(error: Exception | str) -> str:
     return str(error).encode(errors="replace").decode().replace("\0", "")[:_MAX_REASON_CHARS]
 
 

@@ -20,6 +20,12 @@ _RANGES = {
     "ttl_seconds": (1, 315_360_000),
     "timeout_seconds": (1, 604_800),
 }
+_EXCLUSIVE = [
+    ("ordering_key", "delay_seconds"),
+    ("ordering_key", "deliver_at"),
+    ("delay_seconds", "deliver_at"),
+    ("ttl_seconds", "expires_at"),
+]
 _MAX_STEPS = 20
 _MAX_SAGA_BYTES = 64 << 10
 
@@ -28,8 +34,9 @@ def check_message(row: dict[str, Any]) -> None:
     recipient = "topic" if "topic" in row else "target_service"
     _check_fields(row, "", [recipient, "message_type", "content"], MessageOptions.__optional_keys__)
 
-    if _CONTROL_CHARACTER.search(row.get("ordering_key") or ""):
-        raise ValueError("ordering_key must have no control characters")
+    for first, second in _EXCLUSIVE:
+        if row.get(first) is not None and row.get(second) is not None:
+            raise ValueError(f"{first} cannot be combined with {second}")
 
 
 def check_saga(row: dict[str, Any]) -> None:
@@ -87,6 +94,8 @@ def _check_value(name: str, value: object, path: str) -> None:
             raise TypeError(f"{path} must be a string")
         if not 1 <= len(value) <= _MAX_CHARS[name]:
             raise ValueError(f"{path} must have 1 to {_MAX_CHARS[name]} characters")
+        if name != "idempotency_key" and _CONTROL_CHARACTER.search(value):
+            raise ValueError(f"{path} must have no control characters")
     elif name in _RANGES:
         least, most = _RANGES[name]
         is_whole = isinstance(value, int | float) and least <= value <= most and value % 1 == 0

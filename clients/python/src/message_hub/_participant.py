@@ -15,6 +15,7 @@ from ._http import Response
 from ._json import dumps
 from ._message import Reject, Retry
 from ._outcome import require_done
+from ._signatures import check_call
 
 if TYPE_CHECKING:
     from ._client import Hub
@@ -62,6 +63,7 @@ class Participant(Generic[ConnectionT]):
         self._steps = {"prepare": prepare, "commit": commit, "abort": abort}
         for step in self._steps.values():
             self._database._check_function(step)
+            check_call(step, ["branch", "transaction"], "Each function of a participant takes both")
 
     def recover(self, hub: "Hub") -> list[Branch]:
         """Asks the hub about prepared branches past their deadline, and follows its decisions.

@@ -4,13 +4,13 @@ import asyncio
 import contextvars
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from functools import partial
 from queue import SimpleQueue
 from typing import Any, Generic, TypeVar
 
-from ._django_connections import release_connections
+from ._django_connections import context_outside_request, release_connections
 from ._exits import contain_exits
 
 T = TypeVar("T")
@@ -72,6 +72,11 @@ def submit(function: Callable[[], T]) -> Future[T]:
 async def in_thread(function: Callable[[], T]) -> T:
     """Like `asyncio.to_thread`, whose executor the application may have filled."""
     return await asyncio.wrap_future(submit(function))
+
+
+def run_in_loop(work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop) -> T:
+    """Runs a coroutine in the loop of another thread, and waits for it."""
+    return context_outside_request().run(asyncio.run_coroutine_threadsafe, work, loop).result()
 
 
 def _work(queue: SimpleQueue[_Work]) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._attempt import AbortedError, attempts, current_attempt
 from ._exits import ForkBoundary
+from ._pools import explaining_pool_timeouts
 from ._warnings import warn_once
 
 if TYPE_CHECKING:
@@ -103,7 +104,7 @@ def _transaction(
         # Never reset: FastAPI ends the block of a dependency in another context.
         _scopes.set((*open_scopes(), scope))
         try:
-            with ForkBoundary():
+            with explaining_pool_timeouts(), ForkBoundary():
                 try:
                     yield connection
                 except GeneratorExit as error:

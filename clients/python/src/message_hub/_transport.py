@@ -2,8 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import Callable
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Generic, TypeVar
 from urllib.request import getproxies
 
 import httpx
@@ -21,13 +21,29 @@ ClientT = TypeVar("ClientT", httpx.Client, httpx.AsyncClient)
 _LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
 
 
-def _client_factory(client_type: type[ClientT], config: Config) -> Callable[[], list[ClientT]]:
-    """A function that creates one client for each node."""
+class _Clients(Generic[ClientT]):
+    """One client for each node. The fixture `hub_server` can add a node later."""
+
+    def __init__(self, create: Callable[[str], ClientT], urls: Sequence[str]) -> None:
+        self._create: Callable[[str], ClientT] = create
+        self._by_url: dict[str, ClientT] = {url: create(url) for url in urls}
+
+    def get(self, url: str) -> ClientT:
+        return self._by_url.get(url) or self._by_url.setdefault(url, self._create(url))
+
+    def __iter__(self) -> Iterator[ClientT]:
+        return iter(list(self._by_url.values()))
+
+
+def _client_factory(client_type: type[ClientT], config: Config) -> Callable[[], _Clients[ClientT]]:
     verify = config.ssl_context()
-    proxies = [proxy_for(httpx.URL(url), getproxies()) for url in config.urls]
-    return lambda: [
-        client_type(verify=verify, limits=_LIMITS, proxy=proxy, trust_env=False) for proxy in proxies
-    ]
+    proxies = getproxies()
+
+    def create(url: str) -> ClientT:
+        proxy = proxy_for(httpx.URL(url), proxies)
+        return client_type(verify=verify, limits=_LIMITS, proxy=proxy, trust_env=False)
+
+    return lambda: _Clients(create, config.urls)
 
 
 class Transport:
@@ -44,7 +60,7 @@ class Transport:
         clients = self._clients.get()
         while True:
             try:
-                delay = failover.on_response(clients[failover.node].send(failover.request()))
+                delay = failover.on_response(clients.get(failover.url).send(failover.request()))
             except (httpx.RequestError, TokenError) as error:
                 delay = failover.on_error(error)
             if delay is None:
@@ -60,7 +76,9 @@ class AsyncTransport:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._create_clients = _client_factory(httpx.AsyncClient, config)
-        self._by_loop: PerProcess[dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]]] = PerProcess(dict)
+        self._by_loop: PerProcess[dict[asyncio.AbstractEventLoop, _Clients[httpx.AsyncClient]]] = PerProcess(
+            dict
+        )
 
     async def run(self, call: Call) -> Any:
         with producer_span(call.destination, call.message_type) as record:
@@ -71,7 +89,7 @@ class AsyncTransport:
         clients = self._clients()
         while True:
             try:
-                delay = failover.on_response(await clients[failover.node].send(failover.request()))
+                delay = failover.on_response(await clients.get(failover.url).send(failover.request()))
             except (httpx.RequestError, TokenError) as error:
                 delay = failover.on_error(error)
             if delay is None:
@@ -82,7 +100,7 @@ class AsyncTransport:
         for client in self._clients():
             await client.aclose()
 
-    def _clients(self) -> list[httpx.AsyncClient]:
+    def _clients(self) -> _Clients[httpx.AsyncClient]:
         by_loop, loop = self._by_loop.get(), asyncio.get_running_loop()
         if loop not in by_loop:
             # The garbage collector closes the sockets of a loop that has ended.

@@ -1,9 +1,11 @@
 """The pytest fixtures `hub_server` and `async_hub_server`."""
 
 from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack
 
 import pytest
 
+from ._config import redirecting_clients
 from .testing import AsyncHubServer, HubServer
 
 try:
@@ -15,8 +17,13 @@ except ImportError:
 
 @pytest.fixture
 def hub_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[HubServer]:
-    """An empty hub for one test. MESSAGE_HUB_URL and MESSAGE_HUB_TOKEN point at it."""
-    with HubServer() as server:
+    """An empty hub for one test. MESSAGE_HUB_URL and MESSAGE_HUB_TOKEN point at it.
+
+    So do the clients without a `url` that exist already, such as one that the application creates at import.
+    """
+    # The redirection ends last, because handlers may send until the hub's consumers have stopped.
+    with ExitStack() as redirection, HubServer() as server:
+        redirection.enter_context(redirecting_clients(server.url, server.token))
         for name, value in server.env.items():
             monkeypatch.setenv(name, value)
         yield server

@@ -2,14 +2,16 @@
 
 import asyncio
 import uuid
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime, timezone
 from typing import Any
 
+from .._django_connections import without_persistent_connections
 from .._errors import ReplyError
 from .._handlers import Result
 from .._json import dumps, loads
-from .._message import Message
+from .._message import Message, SagaContext, ScheduleRun, parse_time
 from .._outcome import DROPPED_REPLY
 from .._receiver import Receiver
 
@@ -17,16 +19,19 @@ from .._receiver import Receiver
 def deliver(receiver: Receiver, message_type: str, content: object, **fields: Any) -> Any:
     """Runs the handler in this thread. Returns its reply as a caller gets it, or raises its exception.
 
-    `fields` are those of `Message`, such as `id` for a repeat.
+    `fields` are those of `Message`, such as `id` for a repeat. `saga` and `schedule` can be dicts.
+    An unreadable message raises `Retry` in a saga, and otherwise `Reject`.
     """
-    return _reply(receiver._handlers.run(_message(message_type, content, fields)))
+    with without_persistent_connections():
+        return _reply(receiver._handlers.run(_message(message_type, content, fields)))
 
 
 async def deliver_async(receiver: Receiver, message_type: str, content: object, **fields: Any) -> Any:
     """Like `deliver`, but runs an async handler in the caller's event loop."""
     message = _message(message_type, content, fields)
-    attempt, ended = receiver._handlers.start(message, asyncio.get_running_loop())
-    return _reply(await attempt.wait_for(asyncio.wrap_future(ended)))
+    with without_persistent_connections():
+        attempt, ended = receiver._handlers.start(message, asyncio.get_running_loop())
+        return _reply(await attempt.wait_for(asyncio.wrap_future(ended)))
 
 
 def _message(message_type: str, content: object, fields: dict[str, Any]) -> Message:
@@ -39,7 +44,19 @@ def _message(message_type: str, content: object, fields: dict[str, Any]) -> Mess
         created_at=datetime.now(timezone.utc),
         attempt=1,
     )
+    if isinstance(saga := fields.get("saga"), Mapping):
+        fields["saga"] = _saga(saga)
+    if isinstance(schedule := fields.get("schedule"), Mapping):
+        fields["schedule"] = ScheduleRun(schedule["name"], parse_time(str(schedule["scheduled_at"])))
     return replace(message, **fields)
+
+
+def _saga(fields: Mapping[str, Any]) -> SagaContext:
+    """`id` and `step` have no default, because they tie a compensation to its action."""
+    saga = SagaContext(**loads(dumps({"phase": "action", "replies": {}, **fields})))
+    if saga.phase not in ("action", "compensation"):
+        raise ValueError('the phase must be "action" or "compensation"')
+    return saga
 
 
 def _reply(result: Result) -> Any:

@@ -16,6 +16,8 @@ from typing_extensions import Self
 
 from .._calls import SAGA_ACTIVE
 from .._client import Hub
+from .._django_connections import without_persistent_connections
+from .._errors import NO_MESSAGE, HubError
 from .._receiver import Receiver
 from ._failures import POLL_INTERVAL, Failures, WatchingTransport
 from ._relay import Relay
@@ -33,7 +35,9 @@ class HubServer:
         self._program = _find_program()
         self._relays: list[Relay] = []
         self._failures = Failures()
+        self._announced_sagas: set[str] = set()
         with ExitStack() as cleanup:
+            cleanup.enter_context(without_persistent_connections())
             self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="message-hub-")))
             log = self.folder / "dev.log"
             command = [self._program, "dev", "--no-demo", "--port=0", f"--nodes={nodes}", "--data=data"]
@@ -102,6 +106,7 @@ class HubServer:
                 for status in SAGA_ACTIVE
                 for saga in self._operator.call("GET", f"/sagas?status={status}")["items"]
             ]
+            sagas = sagas or self._unannounced_sagas()
             backlogs = self._backlogs()
             open_messages = {name: depth for name, (depth, _) in backlogs.items() if depth}
             if open_messages:
@@ -119,6 +124,25 @@ class HubServer:
     def _watch(self, receiver: Receiver) -> None:
         receiver._handlers.observers.append(self._failures.observe)
         self._cleanup.callback(receiver._handlers.observers.remove, self._failures.observe)
+
+    def _unannounced_sagas(self) -> list[str]:
+        """The hub stores the message of `on_end` a moment after its saga has ended."""
+        ended = {saga["id"] for saga in self._operator.call("GET", "/sagas?status=ended&limit=1000")["items"]}
+        self._announced_sagas.update(filter(self._is_announced, ended - self._announced_sagas))
+        return sorted(ended - self._announced_sagas)
+
+    def _is_announced(self, saga_id: str) -> bool:
+        saga = self._operator.call("GET", f"/sagas/{saga_id}")
+        if not saga.get("end_message_id") or saga.get("erased_at"):
+            return True
+
+        try:
+            self._status(saga["end_message_id"])
+        except HubError as error:
+            if error.code != NO_MESSAGE:
+                raise
+            return False
+        return True
 
     def _status(self, message_id: str) -> str:
         return str(self._operator.call("GET", f"/messages/{message_id}")["status"])
