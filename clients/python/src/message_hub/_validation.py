@@ -4,8 +4,11 @@ import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import cache
-from typing import Any
+from typing import Any, get_type_hints, is_typeddict
 
+from typing_extensions import TypedDict
+
+from . import types
 from ._aliases import AliasReader
 from ._json import dumps
 from ._message import Message
@@ -26,7 +29,7 @@ def validator(expected: Any) -> Callable[[object], Any]:
         raise ImportError(
             "a typed content or reply needs Pydantic 2: install message-hub[pydantic]"
         ) from error
-    adapter = TypeAdapter(expected)
+    adapter = TypeAdapter(_for_pydantic(expected))
     # On first use, because a model may name another that is defined after the handler.
     aliases = cache(lambda: AliasReader(adapter.core_schema))
 
@@ -40,6 +43,13 @@ def validator(expected: Any) -> Callable[[object], Any]:
             raise InvalidError(", ".join(problems)) from None
 
     return validate
+
+
+def _for_pydantic(expected: Any) -> Any:
+    """The generated `SagaEnd` is a `typing.TypedDict`, which Pydantic refuses before Python 3.12."""
+    if not is_typeddict(expected) or expected.__module__ != types.__name__:
+        return expected
+    return TypedDict(expected.__name__, get_type_hints(expected, include_extras=True))  # type: ignore[operator]
 
 
 def _describe(problem: Mapping[str, Any], schema: str) -> str:
