@@ -121,10 +121,15 @@ impl Contexts {
 }
 
 fn default_path() -> Option<PathBuf> {
+    Some(config_folder()?.join("contexts.json"))
+}
+
+/// The user's folder for the files of `message-hub`.
+pub(crate) fn config_folder() -> Option<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let folder = set("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     let folder = folder.or_else(|| set("HOME").map(|home| home.join(".config")))?;
-    Some(folder.join("message-hub/contexts.json"))
+    Some(folder.join("message-hub"))
 }
 
 #[cfg(test)]

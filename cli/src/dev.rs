@@ -1,21 +1,25 @@
 //! `dev`: runs a whole cluster on this machine with live traffic, and reports what happens to both.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use futures::future::OptionFuture;
 use hub_devtools::demo::Demo;
-use hub_devtools::dev_cluster::{DevCluster, Options};
+use hub_devtools::dev_cluster::{DevCluster, Options, load_or_create_key};
 use hub_devtools::pluralize;
 use hub_node::config::file_name;
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, ClusterView, source};
+use secrecy::SecretString;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::args::read_ca_file;
+use super::context_file::config_folder;
 use super::dev_settings::{Variables, for_nodes, ignored, warn_ignored};
 use super::{Failure, arg_parsers, dev_screen, output};
 
@@ -35,6 +39,9 @@ pub(super) struct Args {
     /// First REST port. Each further node takes the next one, and the ports between nodes are 100 higher. 0 takes free ports.
     #[arg(long, default_value_t = 8200, value_name = "BASE")]
     port: u16,
+    /// Serve REST on this address, such as 0.0.0.0 for containers. Calls still need a token.
+    #[arg(long, default_value = "127.0.0.1", value_name = "IP", conflicts_with = "no_auth")]
+    listen: IpAddr,
     /// Keep the data here [default: a temporary folder, removed on exit].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -81,11 +88,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     warn_ignored("dev", &[ignored(&args.set), variables.ignored].concat());
+    let data = arg_parsers::optional_path(args.data.as_deref())?;
     let options = Options {
         program: std::env::current_exe().map_err(Failure::failed)?,
         nodes: args.nodes.into(),
         base_port: args.port,
-        data: arg_parsers::optional_path(args.data.as_deref())?,
+        listen: args.listen,
+        key: if data.is_none() { user_key() } else { None },
+        data,
         auth: !args.no_auth,
         profile: args.raft_profile.clone(),
         settings: for_nodes(&args.set)?,
@@ -111,6 +121,17 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut session = Session::new(cluster, demo, !args.no_restart, &client, view)?;
     session.watch(&mut stop).await?;
     session.shutdown(&mut stop).await
+}
+
+/// The key for clusters in temporary folders. `dev` also runs where it cannot be kept, such as in a read-only container.
+fn user_key() -> Option<SecretString> {
+    let load = || anyhow::Ok(load_or_create_key(&config_folder().context("HOME is not set")?, "dev.key")?);
+
+    load()
+        .inspect_err(|error| {
+            output::note(&format!("warning: tokens will not be valid after a restart: {error:#}"))
+        })
+        .ok()
 }
 
 /// Ctrl-C, SIGTERM, or the end of the terminal.

@@ -14,6 +14,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 use url::Url;
 
 use super::folder::Folder;
+use super::key::load_or_create_key;
 use super::node::NodeSpec;
 use super::{Error, Node, Options};
 use crate::token::Claims;
@@ -47,7 +48,10 @@ impl DevCluster {
     pub async fn start(options: &Options) -> Result<Self, Error> {
         let folder = Folder::open(options.data.as_deref(), options.nodes)?;
         let ports = ports(options, &folder)?;
-        let key = folder.key()?;
+        let key = match &options.key {
+            Some(key) => key.clone(),
+            None => load_or_create_key(folder.path(), "secret.key")?,
+        };
         let auth = options.auth;
         let authorities = options.authorities.clone();
         let mut cluster = Self { nodes: Vec::new(), ids: Vec::new(), key, auth, authorities, folder };
@@ -111,6 +115,7 @@ impl DevCluster {
             program: options.program.clone(),
             folder: self.folder.node(number),
             log: id.map_or_else(|| self.folder.first_log(number), |id| self.folder.log(id)),
+            listen: options.listen,
             rest_port,
             raft_port,
             join: first.into_iter().collect(),

@@ -1,13 +1,8 @@
 //! The folder for the nodes' data: a temporary one that is removed with the cluster, or a permanent one.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use message_hub_client::source;
-use secrecy::SecretString;
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -96,28 +91,6 @@ impl Folder {
         fs::write(&fresh, text).and_then(|()| fs::rename(&fresh, &path)).map_err(Error::folder(&path))
     }
 
-    /// The cluster's key. It is created once, so that tokens stay valid after a restart.
-    pub(super) fn key(&self) -> Result<SecretString, Error> {
-        let path = self.path.join("secret.key");
-        if let Ok(text) = fs::read_to_string(&path)
-            && text.len() >= 32
-        {
-            return Ok(SecretString::from(text));
-        }
-        let mut bytes = [0_u8; 48];
-        source::fill(&mut bytes).map_err(|error| Error::Key(error.to_string()))?;
-        let text = base64::engine::general_purpose::STANDARD.encode(bytes);
-        let mut file = fs::OpenOptions::new()
-            .create(true)
-            .write(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(Error::folder(&path))?;
-        file.write_all(text.as_bytes()).map_err(Error::folder(&path))?;
-        Ok(SecretString::from(text))
-    }
-
     /// Removes the folder if it is temporary.
     pub(super) fn close(self) -> Result<(), Error> {
         match self.temporary {
@@ -141,18 +114,8 @@ pub(super) fn tail(path: &Path, lines: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use secrecy::ExposeSecret as _;
 
-    #[test]
-    fn a_kept_folder_keeps_its_key() {
-        let dir = tempfile::tempdir().unwrap();
-        let wanted = dir.path().join("a/b");
-        let first = Folder::open(Some(&wanted), 3).unwrap().key().unwrap();
-        let second = Folder::open(Some(&wanted), 3).unwrap().key().unwrap();
-        assert_eq!(first.expose_secret(), second.expose_secret());
-        assert!(first.expose_secret().len() >= 32);
-    }
+    use super::*;
 
     #[test]
     fn a_folder_that_cannot_be_used_is_named_with_its_code() {

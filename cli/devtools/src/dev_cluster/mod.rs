@@ -4,6 +4,7 @@ mod cluster;
 mod endpoints;
 mod error;
 mod folder;
+mod key;
 mod node;
 mod options;
 
@@ -15,3 +16,4 @@ pub use options::Options;
 
 /// The environment variable with the id of the parent process. When that process ends, the node ends, too.
 pub const PARENT_PID: &str = "MESSAGE_HUB_PARENT_PID";
+pub use key::load_or_create_key;

@@ -1,5 +1,6 @@
 //! One node of the cluster: a process and where it listens.
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(super) struct NodeSpec {
     pub(super) program: PathBuf,
     pub(super) folder: PathBuf,
     pub(super) log: PathBuf,
+    pub(super) listen: IpAddr,
     pub(super) rest_port: u16,
     pub(super) raft_port: u16,
     pub(super) join: Vec<String>,
@@ -64,7 +66,7 @@ impl Node {
             .arg("--data")
             .arg(&spec.folder)
             .arg("--rest")
-            .arg(format!("127.0.0.1:{}", spec.rest_port))
+            .arg(SocketAddr::new(spec.listen, spec.rest_port).to_string())
             .arg("--raft")
             .arg(format!("127.0.0.1:{}", spec.raft_port))
             .args(spec.join.iter().flat_map(|peer| ["--join", peer]))
@@ -106,10 +108,16 @@ impl Node {
                 }
             }
         };
-        let endpoints = tokio::time::timeout(within, read_endpoints).await.unwrap_or_else(|_| {
+        let mut endpoints = tokio::time::timeout(within, read_endpoints).await.unwrap_or_else(|_| {
             let last = format!("node {} does not listen", self.spec.number);
             Err(Error::Timeout { within, last, data: self.spec.folder.clone() })
         })?;
+        if self.spec.listen.is_unspecified() {
+            // The node reports the name of this machine, which may not resolve.
+            let loopback = if self.spec.listen.is_ipv4() { "127.0.0.1" } else { "[::1]" };
+            let _valid_for_http = endpoints.rest_url.set_host(Some(loopback));
+        }
+
         self.spec.rest_port = endpoints.rest_url.port().unwrap_or(self.spec.rest_port);
         let raft_port = endpoints.raft_addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         self.spec.raft_port = raft_port.unwrap_or(self.spec.raft_port);

@@ -1,5 +1,6 @@
 //! Options of a cluster on this machine.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,10 +13,14 @@ pub struct Options {
     pub program: PathBuf,
     /// How many nodes, 1 to 9.
     pub nodes: usize,
+    /// The address on which the nodes serve REST. Between each other, they always use loopback.
+    pub listen: IpAddr,
     /// First REST port; each further node uses the next one. Ports between nodes are 100 higher. 0 chooses free ports.
     pub base_port: u16,
     /// Folder for the data. `None`: a temporary folder that is removed with the cluster.
     pub data: Option<PathBuf>,
+    /// The key that signs tokens. `None`: one that is kept with the data.
+    pub key: Option<SecretString>,
     /// Whether calls need a token.
     pub auth: bool,
     /// Heartbeat and election times: `default`, `fast` or `wan`.
@@ -37,8 +42,10 @@ impl Options {
         Self {
             program,
             nodes,
+            listen: Ipv4Addr::LOCALHOST.into(),
             base_port: 0,
             data: None,
+            key: None,
             auth: true,
             profile: None,
             settings: Vec::new(),
