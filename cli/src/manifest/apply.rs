@@ -81,8 +81,19 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     {
         require_unused(&client, change).await?;
     }
+    let leftovers = if args.prune { Vec::new() } else { describe_leftovers(&manifest, &registry) };
+    for leftover in &leftovers {
+        output::note(&format!("warning: {leftover}"));
+    }
+
     if changes.is_empty() {
-        output::note("no changes: the hub matches the file");
+        output::note(match (&manifest.label, leftovers.is_empty()) {
+            (Some(_), true) => "no changes: the hub matches the file",
+            (Some(_), false) => "no changes: the hub has everything in the file, and more",
+            (None, _) => {
+                "no changes: the hub has everything in the file. To find what was removed from a file, give it a `label`"
+            }
+        });
     } else if args.dry_run {
         output::note(&format!("dry run: {} not applied", pluralize(changes.len(), "change")));
     } else {
@@ -159,6 +170,21 @@ fn show(output: Output, changes: &[PlannedChange]) -> Result<(), Failure> {
         return output.rows(&[], &[], &json!(changes));
     }
     changes.iter().try_for_each(|change| output::print(output::printable(&change.to_string()).as_bytes()))
+}
+
+/// What was removed from the file, and stays in effect without `--prune`. Only a label shows that.
+fn describe_leftovers(manifest: &Manifest, registry: &Registry) -> Vec<String> {
+    if manifest.label.is_none() {
+        return Vec::new();
+    }
+
+    let describe = |PlannedChange { kind, name, .. }| {
+        format!("the {kind} {name} is no longer in the file, but stays in effect. To remove it, add --prune")
+    };
+    match plan::deletions(manifest, registry) {
+        Ok(deletions) => deletions.into_iter().map(describe).collect(),
+        Err(obstacle) => vec![format!("what was removed from the file stays in effect, and {obstacle}")],
+    }
 }
 
 /// A rule may come before its service, but one with a misspelt name protects nothing.
