@@ -8,6 +8,7 @@ use message_hub_client::Problem;
 use serde_json::json;
 
 use super::entry::{ParsedRow, storable};
+use super::saga::SagaStart;
 use crate::batch_policy::is_batch_refusal;
 use crate::output;
 
@@ -40,7 +41,9 @@ impl Batch {
     pub(super) fn new(entries: Vec<ParsedRow>) -> Self {
         Self {
             outcomes: vec![SendOutcome::Unsent; entries.len()],
-            parts: VecDeque::from([(0..entries.len()).collect()]),
+            parts: VecDeque::from([(0..entries.len())
+                .filter(|&index| entries[index].saga().is_none())
+                .collect()]),
             entries,
             refused_keys: HashMap::new(),
             full_targets: HashMap::new(),
@@ -57,6 +60,15 @@ impl Batch {
         }
     }
 
+    /// The rows that start sagas. They have no ordering key, and each needs a request of its own.
+    pub(super) fn sagas(&self) -> Vec<(usize, SagaStart)> {
+        self.entries
+            .iter()
+            .enumerate()
+            .filter_map(|(index, entry)| Some((index, entry.saga()?.clone())))
+            .collect()
+    }
+
     pub(super) fn has_accepted(&self) -> bool {
         self.outcomes.iter().any(|outcome| matches!(outcome, SendOutcome::Accepted))
     }
@@ -65,7 +77,7 @@ impl Batch {
     pub(super) fn body(&self, part: &[usize]) -> String {
         let entries = part.iter().map(|&index| &self.entries[index]);
         let (messages, contexts): (Vec<_>, Vec<_>) =
-            entries.filter_map(|entry| Some((entry.message.as_deref().ok()?, &entry.context))).unzip();
+            entries.filter_map(|entry| Some((entry.message()?, &entry.context))).unzip();
         format!(r#"{{"messages":[{}],"contexts":{}}}"#, messages.join(","), json!(contexts))
     }
 
@@ -141,11 +153,11 @@ impl Batch {
             return false;
         }
 
-        let Some(reason) = entry.message.as_ref().err().or_else(|| self.full_targets.get(&entry.target))
+        let Some(reason) = entry.payload.as_ref().err().or_else(|| self.full_targets.get(&entry.target))
         else {
             return true;
         };
-        self.refuse(index, reason.clone());
+        self.refuse(index, storable(reason, MAX_REASON_CHARS));
         false
     }
 

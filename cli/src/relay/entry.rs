@@ -7,6 +7,7 @@ use hub_core::message::{IdempotencyKey, MessageContext};
 use hub_storage::outgoing::{Row, RowId};
 use serde_json::value::RawValue;
 
+use super::saga::SagaStart;
 use crate::batch_policy::MAX_BATCH_BYTES;
 
 /// A larger row is not even read for its key.
@@ -14,12 +15,21 @@ pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
 /// Longer than any valid target or ordering key, and short enough for an index.
 const MAX_NAME_CHARS: usize = 129;
 
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+#[derive(Debug)]
+pub(super) enum Payload {
+    /// JSON text.
+    Message(String),
+    Saga(Box<SagaStart>),
+}
+
 pub(super) struct ParsedRow {
     pub(super) id: RowId,
     pub(super) context: MessageContext,
     pub(super) attempts: u32,
-    /// The JSON to send, with the same bytes in each round, or why there is none.
-    pub(super) message: Result<String, String>,
+    /// What to send, with the same bytes in each round, or why there is nothing.
+    pub(super) payload: Result<Payload, String>,
     /// The service or topic.
     pub(super) target: String,
     /// The ordering key, with the target in which it counts.
@@ -36,7 +46,7 @@ impl ParsedRow {
                     id,
                     context,
                     attempts,
-                    message: Err(reason),
+                    payload: Err(reason),
                     target: String::new(),
                     key: None,
                 };
@@ -47,30 +57,49 @@ impl ParsedRow {
         let target = field("topic").or_else(|| field("target_service")).unwrap_or_default();
         let key = field("ordering_key").map(|key| format!("{target}/{key}"));
 
-        let message = match sender.zip(text.strip_prefix('{')) {
-            _ if text.len() > MAX_BATCH_BYTES => Err(too_large()),
-            _ if !IdempotencyKey::is_valid(&id.idempotency_key) => {
-                Err("the column idempotency_key must have 1 to 255 characters".to_owned())
-            }
-            Some((sender, rest)) if !fields.is_empty() && !fields.contains_key("sender_service") => {
-                Ok(format!(r#"{{"sender_service":"{sender}",{rest}"#))
-            }
-            _ => Ok(text.to_owned()),
+        let payload = if text.len() > MAX_BATCH_BYTES {
+            Err(too_large())
+        } else if !IdempotencyKey::is_valid(&id.idempotency_key) {
+            Err("the column idempotency_key must have 1 to 255 characters".to_owned())
+        } else if fields.contains_key("saga") {
+            SagaStart::parse(text, &context, sender).map(|start| Payload::Saga(Box::new(start)))
+        } else {
+            Ok(Payload::Message(with_sender(text, &fields, sender)))
         };
-        Self { id, context, attempts, message, target, key }
+        Self { id, context, attempts, payload, target, key }
+    }
+
+    pub(super) fn message(&self) -> Option<&str> {
+        if let Ok(Payload::Message(text)) = &self.payload { Some(text) } else { None }
+    }
+
+    pub(super) fn saga(&self) -> Option<&SagaStart> {
+        if let Ok(Payload::Saga(start)) = &self.payload { Some(start) } else { None }
     }
 }
 
-fn parse(message: Option<&[u8]>) -> Result<(&str, BTreeMap<String, &RawValue>), String> {
+/// Adds the sender to the text of an object that names none.
+pub(super) fn with_sender(text: &str, fields: &Fields<'_>, sender: Option<&ServiceName>) -> String {
+    match sender.zip(text.strip_prefix('{')) {
+        Some((sender, rest)) if !fields.is_empty() && !fields.contains_key("sender_service") => {
+            format!(r#"{{"sender_service":"{sender}",{rest}"#)
+        }
+        _ => text.to_owned(),
+    }
+}
+
+fn parse(message: Option<&[u8]>) -> Result<(&str, Fields<'_>), String> {
     let bytes = message.ok_or_else(too_large)?;
     let text = str::from_utf8(bytes).map_err(|error| format!("the message is not UTF-8: {error}"))?;
     let text = text.trim_start_matches('\u{feff}').trim_ascii();
-    if !text.starts_with('{') {
-        return Err("the message is not a JSON object".to_owned());
-    }
+    Ok((text, parse_object(text, "the message")?))
+}
 
-    let fields = serde_json::from_str(text).map_err(|error| format!("the message is not JSON: {error}"))?;
-    Ok((text, fields))
+pub(super) fn parse_object<'a>(text: &'a str, what: &str) -> Result<Fields<'a>, String> {
+    if !text.starts_with('{') {
+        return Err(format!("{what} is not a JSON object"));
+    }
+    serde_json::from_str(text).map_err(|error| format!("{what} is not JSON: {error}"))
 }
 
 fn too_large() -> String {

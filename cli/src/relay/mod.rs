@@ -4,6 +4,7 @@ mod batch;
 mod entry;
 mod monitor;
 mod round;
+mod saga;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,6 +17,8 @@ use hub_core::parse;
 use hub_node::config::file_name;
 use hub_node_workers::lifecycle::Signals;
 use hub_storage::outgoing::Database;
+use monitor::Monitor;
+use round::{Relay, RoundError};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -23,8 +26,6 @@ use tokio::time::{sleep, timeout};
 use crate::args::ClientArgs;
 use crate::batch_policy::DEFAULT_BACKOFF;
 use crate::{Failure, arg_parsers, output};
-use monitor::Monitor;
-use round::{Relay, RoundError};
 
 /// How long to wait after a round that has found no row.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,8 +2,9 @@
 //! so a crash at any point repeats rows with their idempotency keys, and loses none.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use hub_core::id::ServiceName;
 use hub_storage::outgoing::{self, BlockedRow, Database, ReadLimit, Row, RowChanges, Table};
 use message_hub_client::{Call, Client, Error, Problem, source};
@@ -27,6 +28,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(40);
 /// A batch that has made progress ends after this time, so that its results are written before the lock expires.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many sagas are started at a time.
+const SAGA_CONCURRENCY: usize = 32;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RoundError {
@@ -151,8 +155,40 @@ impl Relay {
             self.has_reached_hub = true;
         }
 
-        for batch in batches {
+        for batch in &mut *batches {
             self.send(batch).await?;
+        }
+
+        // Sagas come last: they need the control group, and messages may pass without it.
+        let deadline = source::instant() + BATCH_TIMEOUT;
+        for batch in batches {
+            self.start_sagas(batch, deadline).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_sagas(&self, batch: &mut Batch, deadline: Instant) -> Result<(), RoundError> {
+        for rows in batch.sagas().chunks(SAGA_CONCURRENCY) {
+            let results = join_all(rows.iter().map(|(_, start)| start.send(&self.client))).await;
+
+            let mut failure = None;
+            for ((index, _), result) in rows.iter().zip(results) {
+                match result {
+                    Ok(()) => batch.record(&[*index], vec![None]),
+                    // This includes a 403: a token without the scope for sagas still sends messages.
+                    Err(Error::Refused(problem)) if problem.status != 401 => {
+                        batch.record(&[*index], vec![Some(*problem)])
+                    }
+                    Err(error) => failure = Some(error),
+                }
+            }
+
+            if let Some(error) = failure {
+                return Err(error.into());
+            }
+            if source::instant() > deadline {
+                break;
+            }
         }
         Ok(())
     }

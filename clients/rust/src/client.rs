@@ -35,6 +35,7 @@ pub struct Client {
     connector: Connector,
     on_retry: Option<fn(&str)>,
     retry_policy: RetryPolicy,
+    headers: HeaderMap,
 }
 
 /// How far a write goes that has no definite answer yet.
@@ -151,6 +152,7 @@ impl Client {
             connector,
             on_retry: None,
             retry_policy: RetryPolicy::UntilTimeout,
+            headers: HeaderMap::new(),
         }
     }
 
@@ -198,6 +200,12 @@ impl Client {
     #[must_use]
     pub fn once(&self) -> Self {
         Self { retry_policy: RetryPolicy::Never, ..self.clone() }
+    }
+
+    /// The same client, which adds these headers to each call, such as `traceparent`.
+    #[must_use]
+    pub fn with_headers(&self, headers: HeaderMap) -> Self {
+        Self { headers, ..self.clone() }
     }
 
     /// The timeout for each call.
@@ -367,6 +375,9 @@ impl Client {
             .header(ACCEPT, "application/json, application/problem+json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
+        }
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
         }
         if call.body.is_some() {
             request = request.header(CONTENT_TYPE, "application/json");
