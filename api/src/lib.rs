@@ -34,7 +34,7 @@ pub use options::Options;
 pub use router::{document, router};
 pub use server::{Server, ServerOptions};
 pub use startup::{WaitReason, serve_startup};
-pub use webhook::{DeliveredMessage, ParticipantAnswer, ParticipantCall};
+pub use webhook::{DeliveredMessage, ParticipantAnswer, ParticipantCall, SagaEnd};
 
 // It generates `openapi.json`.
 #[cfg(test)]

@@ -92,3 +92,27 @@ pub struct ParticipantAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
+
+/// The content of the message that announces the end of a saga.
+#[derive(Clone, Debug, PartialEq, Deserialize, ToSchema)]
+pub struct SagaEnd {
+    /// The saga.
+    #[schema(format = "uuid")]
+    pub saga_id: String,
+    /// `completed` or `compensated`.
+    #[schema(value_type = crate::enums::SagaStatus)]
+    pub status: String,
+    /// Why it has compensated; null if it is completed.
+    #[schema(value_type = Option<crate::enums::SagaCause>, required = true)]
+    pub cause: Option<String>,
+    /// The step whose action did not succeed; null if there is none.
+    #[schema(required = true)]
+    pub failed_step: Option<String>,
+    /// The response that has rejected that step, or null.
+    pub rejection: Value,
+    /// The replies to the actions that succeeded, by step, even if they were compensated.
+    #[schema(value_type = Object)]
+    pub replies: Value,
+    /// `on_end.context`, or null.
+    pub context: Value,
+}

@@ -55,6 +55,7 @@ const ITEM: &[Column] = &[
     ("started", "/created_at"),
     ("times out", "/expires_at"),
     ("ended", "/ended_at"),
+    ("end message", "/end_message_id"),
     ("erased", "/erased_at"),
 ];
 

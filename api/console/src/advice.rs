@@ -2,7 +2,7 @@
 
 use hub_types::consumer::timeout_advice;
 use hub_types::id::NodeId;
-use hub_types::message::{MessageStatus, MessageView};
+use hub_types::message::{AttemptView, MessageStatus, MessageView};
 use hub_types::target_reason;
 use serde::Serialize;
 
@@ -46,6 +46,7 @@ pub(crate) fn advise(message: &MessageView<'_>) -> Option<Advice> {
         return None;
     }
     let (cause, step, cure) = match last.http_status {
+        _ if let Some(diagnosis) = diagnose_unreadable(last) => diagnosis,
         Some(status) => diagnose_status(status),
         None if NodeId(last.node) == NodeId::CONSUMER => diagnose_consumer(&last.outcome)?,
         None => diagnose_error_class(last.error_class.as_deref()?)?,
@@ -121,6 +122,21 @@ fn diagnose_consumer(outcome: &str) -> Option<Diagnosis> {
         ),
         _ => return None,
     })
+}
+
+fn diagnose_unreadable(attempt: &AttemptView) -> Option<Diagnosis> {
+    match attempt.error_class.as_deref()? {
+        "unreadable_type" => Some((
+            "has no handler for this message type",
+            "Deploy a release that handles it.",
+            Remedy::Service,
+        )),
+        // Outside a saga it is rejected, and can be corrected like any other.
+        "unreadable_content" if attempt.outcome != "rejected" => {
+            Some(("cannot read this content", "Deploy a release that accepts it.", Remedy::Service))
+        }
+        _ => None,
+    }
 }
 
 fn diagnose_error_class(class: &str) -> Option<Diagnosis> {

@@ -30,6 +30,7 @@ const UPDATE: &str = "UPDATE_OPENAPI";
         problem::Body,
         problem::FieldProblem,
         webhook::DeliveredMessage,
+        webhook::SagaEnd,
         webhook::ParticipantCall,
         webhook::ParticipantAnswer,
         // No body refers to these.

@@ -149,6 +149,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "pauseService" | "resumeService" => (Some(OWNERS), &[NO_BODY, CONTROL, CONTROL_WRITE, GUARDED]),
         "deregisterInstance" => (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, GUARDED, &[code::NO_INSTANCE]]),
         "setInstanceMaintenance" => (Some(OWNERS), &[BODY, CONTROL_WRITE, GUARDED, &[code::NO_INSTANCE]]),
+        "retryService" => (Some(OWNERS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_SERVICE]]),
         "testService" => (
             Some(OWNERS),
             &[

@@ -160,7 +160,8 @@ const ALL: [Webhook; 7] = [
             (
                 "400",
                 "Refused: the message becomes a dead letter. So do 413, 415 and 422. List a code in `retry.retry_on` to get \
-                     the message again.",
+                     the message again. Add the header `Hub-Unreadable: type` if this release has no handler, or `content` if the \
+                     content does not fit it: the hub then allows for a deploy, and never rejects the step of a saga.",
                 None,
             ),
             (

@@ -77,7 +77,7 @@ const OTHERS: &str = "
     listRevocations listSagas listServiceHealth listServiceStats listServices listTopics listTransactions livez metrics
     nackMessage observeBreaker pauseService pauseTransactions putServiceAccess putTopicAccess readyz registerService
     releaseLease removeNode renewTransaction resetBreaker resolveBranch resumeCluster resumeService resumeTransactions
-    revokeTokens rollBackTransaction rotateServiceSecret setBreakerAuto setInstanceMaintenance signIn signOut
+    retryService revokeTokens rollBackTransaction rotateServiceSecret setBreakerAuto setInstanceMaintenance signIn signOut
     stopDeadLetterJob stopMessageJob transferLeader undrainNode unsubscribe watchBreakers watchServices";
 
 const SAGA: &str =

@@ -224,6 +224,7 @@ async fn a_job_finds_the_sagas_of_a_customer_in_a_long_archive_without_their_mes
             key: Some((number.to_string().into(), Fingerprint([1; 16]))),
             timeout_s: 1,
             steps: vec![Step { name: "pay".parse().unwrap(), action, compensation: None, is_pivot: false }],
+            on_end: None,
             traceparent: None,
         };
         let started = Saga::start(SagaId(ids.message_id(now).0), Arc::new(definition), now);

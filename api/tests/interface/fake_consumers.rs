@@ -29,6 +29,7 @@ fn summary(record: &Record) -> Summary {
         sender: message.sender.clone(),
         target: message.target.clone(),
         created_at: message.created_at,
+        expires_at: message.expires_at,
         status: record.status,
         attempt: attempt(record),
         claim: record

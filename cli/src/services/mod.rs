@@ -54,9 +54,11 @@ enum Command {
     /// Change the limits on deliveries to a service; its other settings stay.
     Limit(limit::Limit),
     /// Stop deliveries to a service; its messages wait.
-    Pause(PauseArgs),
+    Pause(ActionArgs),
     /// Deliver to a paused service again.
-    Resume(PauseArgs),
+    Resume(ActionArgs),
+    /// Retry the messages that wait for a retry now, for example after a fix.
+    Retry(ActionArgs),
     /// Send a test message, wait for it, and show what the service answered.
     Test(Name),
     /// Show the health of one service, or of all.
@@ -118,7 +120,7 @@ impl Watch {
 
 /// Which service, and why.
 #[derive(Debug, clap::Args)]
-struct PauseArgs {
+struct ActionArgs {
     #[command(flatten)]
     service: Name,
     /// Why, for the record.
@@ -126,7 +128,7 @@ struct PauseArgs {
     reason: Option<String>,
 }
 
-impl PauseArgs {
+impl ActionArgs {
     /// The call that does this to the service.
     fn call(&self, what: &str) -> Call {
         let path = format!("{BASE}/{}/{what}", segment(self.service.name.as_str()));
@@ -263,6 +265,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Command::Pause(change) => show_change(output, &response.body, &change.paused_notice()),
         Command::Resume(change) => show_change(output, &response.body, &change.resumed_notice()),
+        Command::Retry(change) => {
+            let name = &change.service.name;
+            output::note(&format!(
+                "the retries of {name} are due now. To follow them: message-hub services backlog {name}"
+            ));
+            Ok(())
+        }
     }
 }
 
@@ -312,6 +321,9 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::Deregister(removal) => removal.call(),
         Command::Pause(change) => change.call("pause"),
         Command::Resume(change) => change.call("resume"),
+        Command::Retry(change) => {
+            Call::post(service_path(&change.service.name, "/retry")).reason(change.reason.clone())
+        }
         // Gives the node enough time to answer: after a lost answer, no other one is asked.
         Command::Test(service) => Call::post(service_path(&service.name, "/test")).long(),
         Command::Health { name: Some(name), .. } => Call::get(service_path(name, "/health")),
@@ -431,6 +443,7 @@ mod tests {
             (vec!["remove", "a", "--yes"], "DELETE /api/v1/services/a"),
             (vec!["delete", "a"], "DELETE /api/v1/services/a"),
             (vec!["pause", "a"], "PUT /api/v1/services/a/pause"),
+            (vec!["retry", "a"], "POST /api/v1/services/a/retry"),
             (vec!["resume", "a"], "PUT /api/v1/services/a/resume"),
             (vec!["test", "a"], "POST /api/v1/services/a/test"),
             (vec!["health", "a"], "GET /api/v1/services/a/health"),

@@ -3047,6 +3047,35 @@ export interface components {
       /** @description The name of the step. Recognise a repeat by saga and step: an operator's retry has a new message id. */
       step: string;
     };
+    /** @description The content of the message that announces the end of a saga. */
+    SagaEnd: {
+      /** @description Why it has compensated; null if it is completed. */
+      cause: components["schemas"]["SagaCause"] | string | null;
+      /** @description `on_end.context`, or null. */
+      context: unknown;
+      /** @description The step whose action did not succeed; null if there is none. */
+      failed_step: string | null;
+      /** @description The response that has rejected that step, or null. */
+      rejection: unknown;
+      /** @description The replies to the actions that succeeded, by step, even if they were compensated. */
+      replies: {
+        [key: string]: unknown;
+      };
+      /**
+       * Format: uuid
+       * @description The saga.
+       */
+      saga_id: string;
+      /** @description `completed` or `compensated`. */
+      status: components["schemas"]["SagaStatus"] | string;
+    };
+    /** @description The message that the sender service gets once the saga is completed or compensated. Its content is a `SagaEnd`. */
+    SagaEndInput: {
+      /** @description Any JSON that the handler needs, such as the id of an order. */
+      context?: unknown;
+      /** @description Type of the message. */
+      message_type: string;
+    };
     /**
      * @description A saga to start. The whole body has at most 64 KiB.
      * @example {
@@ -3072,6 +3101,7 @@ export interface components {
      *     }
      */
     SagaInput: {
+      on_end?: components["schemas"]["SagaEndInput"] | null;
       /** @description The sender of its messages: the token's own service, which is also the default. */
       sender_service?: string | null;
       /** @description The steps, in order. */
@@ -3303,6 +3333,13 @@ export interface components {
        * @description When it started.
        */
       created_at: string;
+      /**
+       * Format: uuid
+       * @description The id of that message. The store has it a moment after the saga has ended.
+       */
+      end_message_id?: string | null;
+      /** @description The type of the message that announces its end, if it has asked for one. */
+      end_message_type?: string | null;
       /**
        * Format: date-time
        * @description When it ended.

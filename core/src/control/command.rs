@@ -11,6 +11,7 @@ use super::{
 use crate::breaker;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
+use crate::port::RetryScope;
 use crate::registry::{
     BodyFormat, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat, KeyOrdering,
 };
@@ -364,4 +365,11 @@ pub enum Command {
     Database(DatabaseCommand),
     /// A command about access rules or revocations.
     Access(AccessCommand),
+    /// Has the leader make retries of a service due. Needs [`Formats::V0_5`]. Replies with `Done`.
+    ExpediteRetries {
+        /// The service.
+        service: ServiceName,
+        /// Which of its retries.
+        retries: RetryScope,
+    },
 }

@@ -7,7 +7,7 @@ use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
     Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs,
-    members, pauses, sagas, schedules, services, topics, transactions,
+    members, pauses, recovery, sagas, schedules, services, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -115,6 +115,9 @@ impl Machine {
             }
             Command::OwnDeregister { service, force, revision } => {
                 decisions::own_deregister(state, service, *force, *revision)
+            }
+            Command::ExpediteRetries { service, retries } => {
+                recovery::expedite_retries(state, service, *retries)
             }
             Command::Breaker(command) => breakers::apply(state, command),
             Command::Transaction(command) => transactions::apply(state, cx, request, command),

@@ -1,10 +1,15 @@
 //! When services came back after an outage, for the node that then brings their planned retries forward.
 
+use std::collections::BTreeMap;
+
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::{Formats, State, breakers};
+use super::requests::CachedReply;
+use super::services::check_formats;
+use super::{Formats, Refusal, State, breakers};
 use crate::id::ServiceName;
+use crate::port::RetryScope;
 use crate::time::Timestamp;
 
 /// The latest moment at which a service showed that it takes messages again.
@@ -16,13 +21,13 @@ pub struct ServiceRecovery {
     pub at: Timestamp,
 }
 
-/// The recoveries of all services.
+/// The recoveries of all services, by the retries that they bring forward.
 ///
 /// Each node collects them from the entries that it applies. Snapshots do not keep them, so a node that restores one may miss
 /// some; their messages then keep the times of their retries. Nothing that the cluster stores depends on them, and so they do not
 /// count when two states are compared.
 #[derive(Clone, Debug, Default)]
-pub struct ServiceRecoveries(OrdMap<ServiceName, ServiceRecovery>);
+pub struct ServiceRecoveries(OrdMap<ServiceName, BTreeMap<RetryScope, ServiceRecovery>>);
 
 impl PartialEq for ServiceRecoveries {
     fn eq(&self, _: &Self) -> bool {
@@ -33,10 +38,16 @@ impl PartialEq for ServiceRecoveries {
 impl Eq for ServiceRecoveries {}
 
 impl ServiceRecoveries {
-    /// The latest one of a service.
+    /// When the service last came back after an outage.
     #[must_use]
     pub fn get(&self, service: &ServiceName) -> Option<ServiceRecovery> {
-        self.0.get(service).copied()
+        self.in_scope(service, RetryScope::Planned)
+    }
+
+    /// The latest one that brings these retries forward.
+    #[must_use]
+    pub fn in_scope(&self, service: &ServiceName, retries: RetryScope) -> Option<ServiceRecovery> {
+        self.0.get(service)?.get(&retries).copied()
     }
 
     pub(super) fn remove(&mut self, service: &ServiceName) {
@@ -60,8 +71,28 @@ fn name_of<'a, V>(change: DiffItem<'a, 'a, ServiceName, V>) -> &'a ServiceName {
 
 /// Notes that a service takes messages again.
 pub(super) fn record_recovery(state: &mut State, service: &ServiceName) {
+    record(state, service, RetryScope::Planned);
+}
+
+fn record(state: &mut State, service: &ServiceName, retries: RetryScope) {
     let recovery = ServiceRecovery { revision: state.revision, at: state.clock };
-    state.recoveries.0.insert(service.clone(), recovery);
+    state.recoveries.0.entry(service.clone()).or_default().insert(retries, recovery);
+}
+
+/// `ExpediteRetries`.
+pub(super) fn expedite_retries(
+    state: &mut State,
+    service: &ServiceName,
+    retries: RetryScope,
+) -> Result<CachedReply, Refusal> {
+    check_formats(state, Formats::V0_5)?;
+    if !state.services.contains_key(service) {
+        return Err(Refusal::NoService);
+    }
+
+    record(state, service, retries);
+    breakers::expedite_probe(state, service);
+    Ok(CachedReply::Done)
 }
 
 /// Notes that a service takes messages again without a health check, and allows the next probe of its breaker.

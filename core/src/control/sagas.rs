@@ -89,6 +89,10 @@ pub(super) fn apply(state: &mut State, command: &SagaCommand) -> Result<CachedRe
 }
 
 fn start(state: &mut State, id: SagaId, definition: &Arc<Definition>) -> Result<CachedReply, Refusal> {
+    if definition.on_end.is_some() {
+        check_formats(state, Formats::V0_5)?;
+    }
+
     let by_key = definition.key.as_ref().and_then(|(key, _)| state.sagas.get_by_key(&definition.owner, key));
     if let Some(first) = by_key.or_else(|| state.sagas.get(id)) {
         let is_repeat = first.definition.key == definition.key;

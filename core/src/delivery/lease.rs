@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AttemptOutcome, Claim, DeadReason, RetryPolicy, SettleOutcome, Settlement};
+use super::{AttemptOutcome, Claim, DeadReason, RetryPolicy, SettleOutcome, Settlement, Unreadable};
 use crate::id::{MessageId, NodeId};
-use crate::message::{Attempt, Status, Summary};
+use crate::message::{Attempt, Extras, Status, Summary};
 use crate::time::Timestamp;
 
 /// The longest time that a deferral or an extension can ask for at once.
@@ -75,8 +75,18 @@ pub struct Nack {
     pub delay: Option<Duration>,
     /// Whether no retry can succeed.
     pub reject: bool,
+    /// What the consumer could not read. If this is set, the hub decides instead of `delay` and `reject`.
+    pub unreadable: Option<Unreadable>,
     /// The response of the attempt. It may quote the content, so it is not part of the error message.
     pub reason: Option<Arc<str>>,
+}
+
+impl Nack {
+    /// Whether the consumer chooses the time of the retry. The hub does not bring such a retry forward by itself.
+    #[must_use]
+    pub const fn sets_delay(&self) -> bool {
+        self.delay.is_some() && self.unreadable.is_none()
+    }
 }
 
 /// Why a consumer cannot nack or extend.
@@ -95,6 +105,7 @@ pub struct ConsumerLease {
     attempt: u32,
     claimed_at: Timestamp,
     retry_count: u32,
+    extras: Option<Arc<Extras>>,
 }
 
 impl ConsumerLease {
@@ -104,9 +115,13 @@ impl ConsumerLease {
     /// No consumer holds that attempt.
     pub fn find(message: MessageId, summary: &Summary, attempt: u32) -> Result<Self, LeaseRefusal> {
         match summary.claim.filter(|_| summary.attempt == attempt) {
-            Some(claim) if claim.owner == NodeId::CONSUMER => {
-                Ok(Self { message, attempt, claimed_at: claim.claimed_at, retry_count: summary.retry_count })
-            }
+            Some(claim) if claim.owner == NodeId::CONSUMER => Ok(Self {
+                message,
+                attempt,
+                claimed_at: claim.claimed_at,
+                retry_count: summary.retry_count,
+                extras: summary.extras.clone(),
+            }),
             Some(_) => Err(LeaseRefusal::HeldByNode),
             None => Err(LeaseRefusal::Lost(summary.status)),
         }
@@ -135,23 +150,35 @@ impl ConsumerLease {
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Settlement {
-        let (result, error) = if nack.reject {
-            (AttemptOutcome::Rejected, "the consumer rejected it")
-        } else {
-            (AttemptOutcome::Failed, "the consumer returned it with a nack")
+        let backoff = match nack.unreadable {
+            Some(part) => {
+                part.backoff(self.extras.as_deref(), policy, (self.retry_count, max_retries), random_below)
+            }
+            None if nack.reject => Err(DeadReason::Rejected),
+            None if self.retry_count >= max_retries => Err(DeadReason::Exhausted),
+            None => Ok(nack.delay.unwrap_or_else(|| policy.backoff(self.retry_count, None, random_below))),
         };
-        let mut attempt =
-            Attempt { response: nack.reason, ..consumer_attempt(self.attempt, result, self.claimed_at, now) };
-        let outcome = if nack.reject {
-            SettleOutcome::Dead(DeadReason::Rejected)
-        } else if self.retry_count >= max_retries {
-            SettleOutcome::Dead(DeadReason::Exhausted)
-        } else {
-            // The hub does not bring a retry forward whose time the consumer has chosen.
-            attempt.error_class = nack.delay.map(|_| Attempt::RETRY_AFTER.into());
-            let delay = nack.delay.unwrap_or_else(|| policy.backoff(self.retry_count, None, random_below));
-            SettleOutcome::RetryAt { at: now.plus(delay), counted: true }
+        let outcome = match backoff {
+            Ok(backoff) => SettleOutcome::RetryAt { at: now.plus(backoff), counted: true },
+            Err(reason) => SettleOutcome::Dead(reason),
         };
+
+        let (result, error) = match (backoff, nack.unreadable) {
+            (Err(DeadReason::Rejected), _) => (AttemptOutcome::Rejected, "the consumer rejected it"),
+            (_, Some(part)) => (AttemptOutcome::Failed, part.describe()),
+            (_, None) => (AttemptOutcome::Failed, "the consumer returned it with a nack"),
+        };
+        let error_class = if nack.sets_delay() && backoff.is_ok() {
+            Some(Attempt::RETRY_AFTER)
+        } else {
+            nack.unreadable.map(Unreadable::error_class)
+        };
+        let attempt = Attempt {
+            error_class: error_class.map(Into::into),
+            response: nack.reason,
+            ..consumer_attempt(self.attempt, result, self.claimed_at, now)
+        };
+
         Settlement {
             claim: self.claim(now),
             outcome,
@@ -196,6 +223,7 @@ mod tests {
             sender: "shop".parse().unwrap(),
             target: "printer".parse().unwrap(),
             created_at: NOW,
+            expires_at: None,
             status: if owner.is_some() { Status::Delivering } else { Status::Retrying },
             attempt: 3,
             claim: owner.map(|owner| ClaimSummary { owner, claimed_at: NOW }),
@@ -235,9 +263,20 @@ mod tests {
     }
 
     #[test]
+    fn a_rejection_for_want_of_a_handler_is_retried_until_no_retry_is_left() {
+        let no_handler = Nack { reject: true, unreadable: Some(Unreadable::Type), ..Nack::default() };
+
+        let retried = nack(no_handler.clone(), 3);
+
+        assert!(matches!(retried.outcome, SettleOutcome::RetryAt { .. }), "{retried:?}");
+        assert_eq!(Unreadable::of(&retried.attempt.unwrap()), Some(Unreadable::Type));
+        assert_eq!(nack(no_handler, 2).outcome, SettleOutcome::Dead(DeadReason::Rejected));
+    }
+
+    #[test]
     fn a_rejection_and_a_nack_without_retries_left_make_a_dead_letter() {
         assert_eq!(nack(Nack::default(), 2).outcome, SettleOutcome::Dead(DeadReason::Exhausted));
-        let rejected = nack(Nack { reject: true, reason: Some("no such page".into()), delay: None }, 3);
+        let rejected = nack(Nack { reject: true, reason: Some("no such page".into()), ..Nack::default() }, 3);
         assert_eq!(rejected.outcome, SettleOutcome::Dead(DeadReason::Rejected));
         assert_eq!(rejected.attempt.unwrap().response.as_deref(), Some("no such page"));
     }

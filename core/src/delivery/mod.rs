@@ -6,6 +6,7 @@ mod lease;
 mod outcome;
 mod retry;
 mod retry_budget;
+mod unreadable;
 
 pub use admission::{Admission, may_call};
 pub use attempt::{Claim, SettleOutcome, Settlement};
@@ -15,5 +16,6 @@ pub use outcome::{
     AttemptOutcome, AttemptResult, CertificateFault, DeadReason, Deferral, Evidence, Outcome, Recurrence,
     TargetResponse, TransportError, UnknownReason, status_error_message,
 };
-pub use retry::RetryPolicy;
+pub use retry::{RetryPolicy, retry_before_expiry};
 pub use retry_budget::RetryBudget;
+pub use unreadable::Unreadable;

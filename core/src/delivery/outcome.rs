@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::Unreadable;
 use super::{MAX_LEASE, RetryPolicy};
 use crate::control::Formats;
+use crate::message::Extras;
 use crate::time::Timestamp;
 
 /// How an attempt ended, for its row.
@@ -339,6 +341,8 @@ pub struct AttemptResult {
     pub cooldown: Option<Duration>,
     /// What went wrong, as readable text.
     pub error: Option<Arc<str>>,
+    /// What the target could not read.
+    pub unreadable: Option<Unreadable>,
     /// The target refused the hub's credentials or signature (401).
     is_unauthorized: bool,
 }
@@ -381,6 +385,39 @@ impl AttemptResult {
         Self::from_class(class, error, policy, (retries_done, max_retries), now, random_below)
     }
 
+    /// Reads an error response with the header `Hub-Unreadable`, for a message with these extras. Its status decides nothing.
+    pub fn from_unreadable(
+        unreadable: Unreadable,
+        status: u16,
+        extras: Option<&Extras>,
+        policy: &RetryPolicy,
+        retries: (u32, u32),
+        now: Timestamp,
+        random_below: impl FnOnce(u64) -> u64,
+    ) -> Self {
+        let outcome = match unreadable.backoff(extras, policy, retries, random_below) {
+            Ok(backoff) => Outcome::RetryAt { at: now.plus(backoff), counted: true },
+            Err(reason) => Outcome::DeadLetter(reason),
+        };
+        let (attempt, error) = if outcome == Outcome::DeadLetter(DeadReason::Rejected) {
+            (AttemptOutcome::Rejected, status_error_message(status).into())
+        } else {
+            (AttemptOutcome::Failed, unreadable.describe().into())
+        };
+
+        Self {
+            outcome,
+            attempt,
+            // The instance is alive, and handles other types.
+            evidence: Evidence::Success,
+            at_instance: Evidence::Success,
+            cooldown: None,
+            error: Some(error),
+            unreadable: Some(unreadable),
+            is_unauthorized: false,
+        }
+    }
+
     /// Takes into account how an ambiguous failure relates to earlier calls.
     ///
     /// A 401 is the service's failure, unless the service takes other messages. So its repeats count against the service, and the
@@ -421,7 +458,7 @@ impl AttemptResult {
         let asks_for_time = evidence == Evidence::Throttle && requested_delay.is_some();
         let fails = attempt == AttemptOutcome::Failed && !asks_for_time;
         let at_instance = if fails { Evidence::Failure } else { evidence.at_instance() };
-        Self { outcome, attempt, evidence, at_instance, cooldown, error, is_unauthorized }
+        Self { outcome, attempt, evidence, at_instance, cooldown, error, unreadable: None, is_unauthorized }
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::backoff::Backoff;
+use crate::time::Timestamp;
 
 /// How a service wants failed deliveries repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub struct RetryPolicy {
 const DEFAULT_CAP_MS: u32 = 3_600_000;
 /// The longest `Retry-After` that a target may ask for, unless its service allows longer steps.
 const MAX_RETRY_AFTER_MS: u32 = 300_000;
+
+/// The last attempt is due this long before its message expires, which leaves a saga time for its other steps.
+const LAST_ATTEMPT_MARGIN: Duration = Duration::from_secs(10);
 
 impl Default for RetryPolicy {
     fn default() -> Self {
@@ -73,5 +77,36 @@ impl RetryPolicy {
         let jittered = Duration::from_millis(random_below(ceiling.saturating_add(1)));
         let requested_delay = retry_after.unwrap_or_default().min(self.max_retry_after());
         jittered.max(requested_delay)
+    }
+}
+
+/// Moves a retry that is planned `at` forward, if the message would otherwise expire without a last attempt.
+#[must_use]
+pub fn retry_before_expiry(
+    at: Timestamp,
+    created_at: Timestamp,
+    expires_at: Option<Timestamp>,
+    now: Timestamp,
+) -> Timestamp {
+    let Some(expires_at) = expires_at else { return at };
+    let last_attempt = expires_at.minus((expires_at.since(created_at) / 4).min(LAST_ATTEMPT_MARGIN));
+
+    if now < last_attempt { at.min(last_attempt) } else { at }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backoff_that_reaches_past_the_expiry_is_shortened_once() {
+        let second = |second: i64| Timestamp::from_millis(second * 1_000);
+
+        for (now, planned, expiry, expected) in
+            [(150, 200, 300, 200), (150, 400, 300, 290), (290, 400, 300, 400), (0, 60, 4, 3)]
+        {
+            let at = retry_before_expiry(second(planned), second(0), Some(second(expiry)), second(now));
+            assert_eq!(at, second(expected), "planned at {now} for {planned}");
+        }
     }
 }

@@ -62,7 +62,9 @@ impl Saga {
     pub fn erase(&mut self, at: Timestamp) {
         self.erased_at.get_or_insert(at);
 
-        for step in &mut Arc::make_mut(&mut self.definition).steps {
+        let definition = Arc::make_mut(&mut self.definition);
+        definition.on_end.iter_mut().for_each(Template::erase);
+        for step in &mut definition.steps {
             step.action.erase();
             step.compensation.iter_mut().for_each(Template::erase);
         }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::control::{ArchiveRow, Command, Reply, SagaCommand};
 use crate::id::{MessageId, RequestId, SagaId};
 use crate::message::{Filter, Record, Status};
-use crate::port::{Erasure, MessageStore, Replicator, SharedCache, StoreError, Submitted};
+use crate::port::{Consistency, Erasure, MessageStore, Replicator, SharedCache, StoreError, Submitted};
 use crate::saga::{Saga, Sagas};
 use crate::time::Timestamp;
 use crate::topic::copies_of;
@@ -50,8 +50,8 @@ impl Eraser<'_> {
     /// # Errors
     /// The store or the control group has failed. A part may be erased.
     pub async fn erase_with_related(&self, record: &Record) -> Result<ErasureReport, StoreError> {
-        if let Some(saga) = record.message.saga()
-            && let Some(report) = self.erase_saga(saga.origin.id).await?
+        if let Some(saga) = record.message.saga_id()
+            && let Some(report) = self.erase_saga(saga).await?
         {
             return Ok(report);
         }
@@ -75,10 +75,16 @@ impl Eraser<'_> {
     /// The store or the control group has failed. A part may be erased.
     pub async fn erase_saga(&self, id: SagaId) -> Result<Option<ErasureReport>, StoreError> {
         let Some(mut saga) = self.ended_saga(id).await? else { return Ok(None) };
+        if let Some(message) = self.unstored_end_message(&saga).await? {
+            return Ok(Some(ErasureReport {
+                skipped: vec![(message, Status::Pending)],
+                ..ErasureReport::default()
+            }));
+        }
         saga.erase(self.now);
 
         // The archive comes first. It keeps this row when the leader archives the saga as the control state has it.
-        let messages = saga.moves().map(|one| one.message).collect();
+        let messages = saga.moves().map(|one| one.message).chain(saga.end_message_id()).collect();
         let row = ArchiveRow::for_saga(&saga).into_iter().next();
         let report = self.write(Erasure { messages, saga: row, at: self.now }).await?;
 
@@ -89,6 +95,15 @@ impl Eraser<'_> {
             proposed.map_err(|error| StoreError::Unknown(format!("the saga is erased in part: {error}")))?;
         }
         Ok(Some(ErasureReport { saga: Some(id), ..report }))
+    }
+
+    /// The end message, if the leader may still have to make it from the replies. A saga is forgotten only after that.
+    async fn unstored_end_message(&self, saga: &Saga) -> Result<Option<MessageId>, StoreError> {
+        let may_be_unstored = saga.erased_at.is_none() && self.sagas.get(saga.id).is_some();
+        let Some(id) = saga.end_message_id().filter(|_| may_be_unstored) else { return Ok(None) };
+
+        let stored = self.store.get(id, Consistency::Linearizable, self.deadline).await?;
+        Ok(stored.is_none().then_some(id))
     }
 
     async fn ended_saga(&self, id: SagaId) -> Result<Option<Saga>, StoreError> {

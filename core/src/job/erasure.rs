@@ -90,8 +90,5 @@ fn takes(spec: &JobSpec, saga: &Saga) -> bool {
             && selector.message_type.as_ref().is_none_or(|kind| *kind == template.message_type)
             && selector.correlation_id.as_deref().is_none_or(is_correlated)
     };
-    let mut templates =
-        saga.definition.steps.iter().flat_map(|step| step.compensation.iter().chain([&step.action]));
-
-    saga.erased_at.is_none() && was_open && templates.any(matches)
+    saga.erased_at.is_none() && was_open && saga.definition.templates().any(matches)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::id::{MessageId, ServiceName};
+use crate::id::{MessageId, SagaId, ServiceName};
 use crate::origin::{SagaContext, SagaOrigin, ScheduleOrigin};
 use crate::time::Timestamp;
 
@@ -44,6 +44,9 @@ pub struct Extras {
     /// Whether a backfill has made this copy, after the fan-out of its publication. Needs the formats of version 0.4.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backfill: bool,
+    /// The saga whose end this message announces. Needs the formats of version 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_saga: Option<SagaId>,
 }
 
 /// What the message of a saga carries.
@@ -73,10 +76,17 @@ impl Extras {
         Arc::new(Self { keep_reply: true, ..Self::default() })
     }
 
+    /// The saga that has sent the message, for a step or at its end.
+    #[must_use]
+    pub fn saga_id(&self) -> Option<SagaId> {
+        self.saga.as_ref().map(|saga| saga.origin.id).or(self.ended_saga)
+    }
+
     /// Whether a saga or a schedule has sent this very message, and not the publication that it is a copy of.
     #[must_use]
     pub const fn is_from_saga_or_schedule(&self) -> bool {
-        self.publication_id.is_none() && (self.saga.is_some() || self.schedule.is_some())
+        self.publication_id.is_none()
+            && (self.saga.is_some() || self.ended_saga.is_some() || self.schedule.is_some())
     }
 
     /// Approximate length of their text.

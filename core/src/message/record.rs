@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Extras, Priority, SagaExtras, Status};
 use crate::delivery::AttemptOutcome;
 use crate::hold::NEVER_RELEASED;
-use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
+use crate::id::{InstanceId, MessageId, NodeId, SagaId, ServiceName};
 use crate::origin::ScheduleOrigin;
 use crate::stats::Flow;
 use crate::time::Timestamp;
@@ -89,6 +89,12 @@ impl Message {
     #[must_use]
     pub fn saga(&self) -> Option<&SagaExtras> {
         self.extras.as_ref()?.saga.as_ref()
+    }
+
+    /// See [`Extras::saga_id`].
+    #[must_use]
+    pub fn saga_id(&self) -> Option<SagaId> {
+        self.extras.as_ref()?.saga_id()
     }
 
     /// The run, if a schedule has sent it.

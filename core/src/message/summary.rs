@@ -15,6 +15,8 @@ pub struct Summary {
     pub target: ServiceName,
     /// When it was accepted.
     pub created_at: Timestamp,
+    /// When it expires.
+    pub expires_at: Option<Timestamp>,
     /// Its current state.
     pub status: Status,
     /// Number of the last attempt that was claimed; 0 if there was none.

@@ -298,12 +298,26 @@ pub enum RetentionCutoff {
 }
 
 /// The messages of a target that wait only for their next retry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum RetryScope {
+    /// Those whose last attempt ended with a nack that named no delay, up to [`Self::MAX_FREE_ATTEMPTS`].
+    Nacked,
     /// Those whose next attempt the hub has planned.
     Planned,
     /// Also those for which the target asked for time with `Retry-After`.
     All,
+}
+
+impl RetryScope {
+    /// [`Self::Nacked`] leaves out a message after this many attempts that used no retry. Otherwise, one that always fails would
+    /// never become a dead letter while consumers keep starting.
+    pub const MAX_FREE_ATTEMPTS: i32 = 30;
+
+    /// That limit, if it applies.
+    #[must_use]
+    pub fn max_free_attempts(self) -> Option<i32> {
+        (self == Self::Nacked).then_some(Self::MAX_FREE_ATTEMPTS)
+    }
 }
 
 /// What one write erases.

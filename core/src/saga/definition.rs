@@ -39,6 +39,8 @@ pub struct Definition {
     pub timeout_s: u32,
     /// The steps, in order.
     pub steps: Vec<Step>,
+    /// The message that announces its end. Its content is the context of the caller. Needs the formats of version 0.5.
+    pub on_end: Option<Template>,
     /// The [trace](crate::trace) of its messages.
     pub traceparent: Option<Arc<str>>,
 }
@@ -53,10 +55,12 @@ impl Definition {
     /// Bytes of its messages.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.steps
-            .iter()
-            .map(|step| step.action.bytes() + step.compensation.as_ref().map_or(0, Template::bytes))
-            .sum()
+        self.templates().map(Template::bytes).sum()
+    }
+
+    /// All messages that it can send.
+    pub fn templates(&self) -> impl Iterator<Item = &Template> {
+        self.steps.iter().flat_map(|step| step.compensation.iter().chain([&step.action])).chain(&self.on_end)
     }
 
     /// What is wrong with it, whatever is registered.

@@ -5,6 +5,7 @@
 //! send the current message again.
 
 mod definition;
+mod end;
 mod instruction;
 mod observation;
 mod record;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{Outcome, Report};
-use crate::delivery::{AttemptOutcome, DeadReason, refuses_content};
+use crate::delivery::{AttemptOutcome, DeadReason, Unreadable, refuses_content};
 use crate::message::{Attempt, Record, Status};
 use crate::topic::copies_of;
 
@@ -70,10 +70,13 @@ fn may_have_acted(attempt: &Attempt) -> bool {
     !is_unsent(attempt) && !attempt.http_status.is_some_and(is_client_error)
 }
 
-/// Whether a client error is about this message. A 404 or a 429 may pass, and a 410 is about the service.
+/// Whether a client error is about this message. A 404, a 429 and a release that cannot read it may pass, and a 410 is about the service.
 fn is_refusal(attempt: &Attempt) -> bool {
     let ends_retries = attempt.outcome == AttemptOutcome::Rejected;
-    attempt.http_status.is_some_and(|status| refuses_content(status) || (ends_retries && status != 410))
+    Unreadable::of(attempt).is_none()
+        && attempt
+            .http_status
+            .is_some_and(|status| refuses_content(status) || (ends_retries && status != 410))
 }
 
 fn reply_of(attempt: &Attempt) -> Option<Arc<str>> {

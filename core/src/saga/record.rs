@@ -292,7 +292,7 @@ impl Saga {
         self.history.iter().chain([&self.current])
     }
 
-    /// Whether it may still send an action or a compensation to this service.
+    /// Whether it may still send a message to this service.
     #[must_use]
     pub fn needs(&self, service: &ServiceName) -> bool {
         let current = self.current.step;
@@ -306,8 +306,10 @@ impl Saga {
         };
 
         let mut steps = self.definition.steps.iter().enumerate();
+        let awaits_end = self.definition.on_end.as_ref().is_some_and(|end| end.target == *service);
         self.ended_at().is_none()
-            && steps.any(|(index, step)| step.action.target == *service && may_send(index, step))
+            && (awaits_end
+                || steps.any(|(index, step)| step.action.target == *service && may_send(index, step)))
     }
 
     /// Whether this message must not be delivered, because a restore has stopped the saga at it, or the saga has gone on since.
@@ -350,8 +352,8 @@ impl Saga {
     }
 
     /// JSON text of the replies to the actions that are done. The names of steps hold nothing that JSON escapes.
-    fn replies(&self) -> String {
-        let done = self.history.iter().filter(|one| one.phase == SagaPhase::Action && one.is_done());
+    pub(super) fn replies(&self) -> String {
+        let done = self.moves().filter(|one| one.phase == SagaPhase::Action && one.is_done());
         // What an operator has done by hand has no reply, only an earlier rejection.
         let by_step: BTreeMap<usize, &str> = done
             .map(|one| (one.step, one.reply().filter(|_| one.resolution.is_none()).unwrap_or("null")))

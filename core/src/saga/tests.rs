@@ -33,8 +33,13 @@ pub(crate) fn definition(shape: &str) -> Definition {
         key: None,
         timeout_s: 300,
         steps: shape.chars().enumerate().map(step).collect(),
+        on_end: None,
         traceparent: None,
     }
+}
+
+pub(crate) fn first_message() -> message::NewMessage {
+    after("c", &[]).message(START, DAY).unwrap()
 }
 
 fn after(shape: &str, outcomes: &[Outcome]) -> Saga {

@@ -59,6 +59,7 @@ impl<'a> Publication<'a> {
             replaces: None,
             topic_as_of: None,
             erased_at: None,
+            ended_saga: None,
             backfill: false,
             schedule: message.schedule().cloned(),
         };
@@ -193,7 +194,7 @@ impl<'a> Publication<'a> {
 /// Why a message that was sent to an earlier owner of its topic's name becomes a dead letter; `None` if it is fanned out.
 #[must_use]
 pub fn misdirection(message: &Message, state: &State) -> Option<&'static str> {
-    if message.saga().is_some() {
+    if message.saga_id().is_some() {
         return Some(TARGET_IS_TOPIC_ERROR);
     }
     if let Some(mismatch) = state.kind_mismatch(&message.target, message.topic_as_of().is_some()) {

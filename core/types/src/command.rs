@@ -58,6 +58,7 @@ commands! {
     services_limit_rate(name, rate) = "services limit {} --rate {}";
     services_pause(name) = "services pause {}";
     services_resume(name) = "services resume {}";
+    services_retry(name) = "services retry {}";
     services_rotate_secret(name) = "services secret rotate {}";
 
     access_list() = "access list";

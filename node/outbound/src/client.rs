@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use hub_core::delivery::TransportError;
+use hub_core::delivery::{TransportError, Unreadable};
 use hub_core::reloadable::Reloadable;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
@@ -120,6 +120,8 @@ pub struct CallResponse {
     pub retry_after: Option<String>,
     /// `Hub-Defer`, as received, if the status is 2xx: the target has not finished its work.
     pub defer: Option<String>,
+    /// `Hub-Unreadable`, as received, unless the status is 2xx.
+    pub unreadable: Option<HeaderValue>,
     /// The first bytes of the body, as many as the call keeps.
     pub body: Bytes,
 }
@@ -225,7 +227,13 @@ impl Outbound {
         let response = match self.send(call, deadline.as_mut()).await? {
             ResponseHead::Parsed(response) => response,
             ResponseHead::StatusOnly(status) => {
-                let response = CallResponse { status, retry_after: None, defer: None, body: Bytes::new() };
+                let response = CallResponse {
+                    status,
+                    retry_after: None,
+                    defer: None,
+                    unreadable: None,
+                    body: Bytes::new(),
+                };
                 let body_end = BodyEnd::Failed(TransportError::Broken);
                 return Ok(FullResponse { response, content_type: None, body_end });
             }
@@ -252,7 +260,14 @@ impl Outbound {
 
         let defer = head.headers.get(HUB_DEFER).filter(|_| head.status.is_success());
         let defer = defer.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
-        let response = CallResponse { status: head.status.as_u16(), retry_after, defer, body: body.freeze() };
+        let unreadable = head.headers.get(Unreadable::HEADER).filter(|_| !head.status.is_success()).cloned();
+        let response = CallResponse {
+            status: head.status.as_u16(),
+            retry_after,
+            defer,
+            unreadable,
+            body: body.freeze(),
+        };
         Ok(FullResponse { response, content_type: head.headers.remove(CONTENT_TYPE), body_end })
     }
 

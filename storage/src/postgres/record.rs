@@ -58,6 +58,7 @@ pub(super) static SELECT_LAST_ATTEMPTS: LazyLock<String> = LazyLock::new(|| {
 });
 
 pub(super) const SELECT_SUMMARIES: &str = "SELECT m.id, m.target_service, hub_millis(m.created_at) AS created_at, m.max_retries, \
+     hub_millis(m.expires_at) AS expires_at, \
      m.sender_service, m.extras, m.ordering_key IS NOT NULL AS has_ordering_key, coalesce(d.status, m.status) AS status, \
      coalesce(d.attempt, m.attempt) AS attempt, coalesce(d.retry_count, m.retry_count) AS retry_count, d.owner, \
      hub_millis(hub_now()) - hub_millis(d.claimed_at) AS claim_age, \
@@ -184,6 +185,7 @@ fn read_summary(row: &PgRow, now: Timestamp) -> Result<Summary, PgError> {
         sender: row::service(row, "sender_service")?,
         target: row::service(row, "target_service")?,
         created_at: row::time(row, "created_at")?,
+        expires_at: row::optional_time(row, "expires_at")?,
         status: row::status(row, "status")?,
         attempt: row::count(row, "attempt")?,
         claim,

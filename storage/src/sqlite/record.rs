@@ -41,7 +41,10 @@ static SELECT_SUMMARIES: LazyLock<BulkStatement> = LazyLock::new(|| {
          coalesce(d.retry_count, m.retry_count) AS retry_count, m.ordering_key IS NOT NULL AS has_ordering_key, \
          coalesce(d.may_have_arrived, m.may_have_arrived) AS may_have_arrived, {} \
          FROM messages m LEFT JOIN deliveries d ON d.id = m.id WHERE m.id",
-        select_list("m", &["id", "sender_service", "target_service", "created_at", "max_retries", "extras"]),
+        select_list(
+            "m",
+            &["id", "sender_service", "target_service", "created_at", "expires_at", "max_retries", "extras"]
+        ),
         select_list("d", &["owner", "claimed_at"])
     );
     BulkStatement::in_list("reading the states of messages", &head)
@@ -143,6 +146,7 @@ fn read_summary(row: &SqliteRow) -> Result<Summary, DbError> {
         sender: column::parse(row, "sender_service")?,
         target: column::parse(row, "target_service")?,
         created_at: column::time(row, "created_at")?,
+        expires_at: column::optional_time(row, "expires_at")?,
         status: column::parse(row, "status")?,
         attempt: column::get(row, "attempt")?,
         claim: owner.zip(claimed_at).map(|(owner, claimed_at)| ClaimSummary { owner, claimed_at }),

@@ -101,6 +101,7 @@ pub(super) async fn a_taken_message_is_leased_to_one_consumer_until_its_ack(harn
         has_unanswered_attempt: false,
         retry_count: 0,
         max_retries: Some(3),
+        expires_at: None,
         has_ordering_key: false,
         extras: None,
     };

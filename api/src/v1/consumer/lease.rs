@@ -7,7 +7,9 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use hub_core::delivery::{Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement};
+use hub_core::delivery::{
+    Ack, ConsumerLease, LeaseRefusal, MAX_LEASE, Nack, SettleOutcome, Settlement, Unreadable,
+};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{Status, Summary};
@@ -36,7 +38,10 @@ const MAX_LEASE_SECONDS: u32 = MAX_LEASE.as_secs() as u32;
     path = "/api/v1/messages/{id}/nack",
     operation_id = "nackMessage",
     tag = "consumers",
-    params(("id" = String, Path, description = "The message's id.", format = "uuid")),
+    params(
+        ("id" = String, Path, description = "The message's id.", format = "uuid"),
+        ("Hub-Unreadable" = Option<String>, Header, description = "`type` if this release has no handler for the message, or `content` if the content does not fit it. The hub then decides between a retry and a rejection, and never rejects the step of a saga."),
+    ),
     request_body = NackInput,
     responses((status = 200, description = "The message waits for a retry, or is a dead letter.", body = LeaseView)),
 )]
@@ -52,7 +57,10 @@ pub(super) async fn nack(
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let NackInput { attempt, delay_seconds, reject, reason } = json::read_valid(&body.bytes, read_nack)?;
     let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
-    let nack = Nack { delay, reject, reason: reason.map(Arc::from) };
+    let unreadable = change.headers.get(Unreadable::HEADER);
+    let unreadable =
+        unreadable.and_then(|value| Unreadable::parse(value.as_bytes(), hub.view.current().formats));
+    let nack = Nack { delay, reject, unreadable, reason: reason.map(Arc::from) };
 
     let deadline = hub.deadline();
     let summary = read_own(&hub, &change.caller, id, deadline).await?;

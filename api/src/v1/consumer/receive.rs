@@ -8,13 +8,17 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
+use hub_core::control::{Command, Formats};
 use hub_core::error::code;
+use hub_core::id::RequestId;
 use hub_core::id::ServiceName;
 use hub_core::message::{Message, SagaExtras};
+use hub_core::port::RetryScope;
 use hub_core::port::{Claimed, Receive, StoreError};
 use hub_core::registry::DeliveryMode;
 use hub_core::trace::TraceContext;
 use hub_types::consumer::{ReceiveInput, ReceivedBatch, ReceivedMessage};
+use uuid::Uuid;
 
 use super::audit::ConsumerAudit;
 use super::{MAX_BODY_BYTES, admit_call};
@@ -23,12 +27,15 @@ use crate::hub::Hub;
 use crate::json;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
 use crate::problem::Problem;
-use crate::v1::control::ChangeRequest;
+use crate::v1::control::{ChangeRequest, submit};
 
 const MAX_MESSAGES: u32 = 100;
 const DEFAULT_LEASE_SECONDS: u32 = 30;
 /// If a response is lost, its messages wait for this long.
 const MAX_LEASE_SECONDS: u32 = 300;
+const CONSUMER_STARTED: &str = "hub-consumer-started";
+/// A consumer also gets its messages while the control group has no leader, so it waits only this long for that group.
+const EXPEDITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Receive messages
 ///
@@ -40,7 +47,10 @@ const MAX_LEASE_SECONDS: u32 = 300;
     path = "/api/v1/services/{name}/receive",
     operation_id = "receiveMessages",
     tag = "consumers",
-    params(("name" = String, Path, description = "The service's name.")),
+    params(
+        ("name" = String, Path, description = "The service's name."),
+        ("Hub-Consumer-Started" = Option<String>, Header, description = "`true` in the first call of a process. It may have a fix, so messages that wait after a nack without a delay become due."),
+    ),
     request_body = Option<ReceiveInput>,
     responses((status = 200, description = "The leased messages; none if the wait is over.", body = ReceivedBatch)),
 )]
@@ -64,6 +74,13 @@ pub(super) async fn receive(
         })?;
     drop(body);
     require_pull(&hub, &target).await?;
+    if change
+        .headers
+        .get(CONSUMER_STARTED)
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
+    {
+        expedite_nacked(&hub, &target).await;
+    }
 
     let long_poll = LongPoll::begin(&hub, &change.caller, half_close, wait_seconds.unwrap_or(0))?;
     let count = max.unwrap_or(1);
@@ -82,6 +99,20 @@ pub(super) async fn receive(
         Problem::internal()
     })?;
     Ok(long_poll.finish(Json(ReceivedBatch { messages }).into_response()))
+}
+
+/// Brings retries forward for a consumer that has just started.
+async fn expedite_nacked(hub: &Hub, service: &ServiceName) {
+    if hub.view.current().formats < Formats::V0_5 {
+        return;
+    }
+
+    // A repeat does no harm, so the command needs no request id.
+    let command = Command::ExpediteRetries { service: service.clone(), retries: RetryScope::Nacked };
+    let deadline = hub.clock.instant() + EXPEDITE_TIMEOUT;
+    if let Err(problem) = submit(hub, RequestId(Uuid::nil()), command, deadline).await {
+        tracing::warn!(%service, reason = problem.reason(), "a consumer has started, but retries may keep their times");
+    }
 }
 
 /// Fails unless the service pulls. Asks the cluster before it refuses, because the service may just have registered.

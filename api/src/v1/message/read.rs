@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::filter::{READERS, list_query};
 use super::search::{FoundMessages, search};
 use super::view::{CancelledView, message_response, search_response};
-use super::waiting::{HeldBy, joined_transaction, service_blocker, waiting_for};
+use super::waiting::{HeldBy, explain_expiry, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView};
 use crate::extract::{Caller, HalfClose, Params, message_id};
 use crate::hub::Hub;
@@ -183,6 +183,9 @@ pub(crate) async fn show(
         wait.action = Some(limit.action);
     }
 
+    if let Some(wait) = &mut waiting_for {
+        explain_expiry(&mut record, wait);
+    }
     clear_overdue_attempt_time(&mut record, &state, now);
     message_response(caller, &state, &record, held_back_by, waiting_for, consistency)
 }

@@ -2,7 +2,7 @@
 
 use hub_core::breaker;
 use hub_core::control::{KindMismatch, State};
-use hub_core::delivery::{Admission, DeadReason, TransportError, may_call};
+use hub_core::delivery::{Admission, DeadReason, TransportError, Unreadable, may_call};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, ClaimHolder, HoldKind, Record, Status};
 use hub_core::registry::{DeliveryMode, Pause, PauseCause};
@@ -67,6 +67,16 @@ pub(super) fn waiting_for(
     wait.map(|wait| with_timeout_advice(wait, record, state))
 }
 
+/// Promises no attempt after the message has expired.
+pub(super) fn explain_expiry(record: &mut Record, wait: &mut WaitingFor) {
+    if let Some(expires_at) = record.message.expires_at
+        && record.retry_at.take_if(|at| *at >= expires_at).is_some()
+    {
+        wait.explanation.push_str(". The message expires before its next attempt is due");
+        wait.until = None;
+    }
+}
+
 /// A node is delivering it. If that node is gone, only the end of its lease shows it.
 fn delivering(record: &Record, state: &State) -> WaitingFor {
     let name = &record.message.target;
@@ -115,7 +125,10 @@ fn unpushed(record: &Record, planned: Option<Timestamp>, state: &State) -> Optio
                 .action(command::topics_get(name))
         }
         // Its last attempt may have been pushed, but the commands for that need an instance to call.
-        (_, Some(planned)) => WaitingFor { action: None, ..own_schedule(record, planned) },
+        (_, Some(planned)) if record.status == Status::Retrying => {
+            own_schedule(record, planned).action(command::services_retry(name))
+        }
+        (_, Some(planned)) => own_schedule(record, planned),
         (_, None) => WaitingFor::new(
             "consumer",
             format!("it is due, and waits for a consumer of {name} to receive it"),
@@ -198,6 +211,7 @@ pub(super) fn dead_lettered(record: &Record, now: Timestamp) -> WaitingFor {
 fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
     let why =
         record.error_message.as_deref().or(record.dead_reason.as_deref()).unwrap_or("no reason is known");
+    let why = last_unreadable(record).map_or(why, |part| part.describe());
     let id = record.message.id;
     if let Some(saga) = record.message.saga() {
         return WaitingFor::new(
@@ -233,6 +247,11 @@ pub(super) fn needs_correction(record: &Record) -> bool {
     record.status == Status::DeadLetter
         && record.message.saga().is_none()
         && record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str())
+        && last_unreadable(record) != Some(Unreadable::Type)
+}
+
+fn last_unreadable(record: &Record) -> Option<Unreadable> {
+    record.attempts.last().and_then(Unreadable::of)
 }
 
 /// The command that sends a rejected message as a new one. Whoever copies it corrects the content.
@@ -386,6 +405,11 @@ fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
         Some(Attempt { node: NodeId::CONSUMER, .. }) => {
             let why = record.error_message.as_deref().unwrap_or("it got no ack");
             return WaitingFor::new("retry", format!("the last attempt failed: {why}")).until(Some(planned));
+        }
+        Some(attempt) if let Some(part) = Unreadable::of(attempt) => {
+            return WaitingFor::new("retry", format!("the last attempt failed: {}", part.describe()))
+                .until(Some(planned))
+                .action(command::services_retry(name));
         }
         Some(Attempt { error_class: Some(class), .. }) if &**class == Attempt::RETRY_AFTER => {
             return WaitingFor::new("retry_after", format!("{name} has asked for a pause"))

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use hub_core::control::Formats;
 use hub_core::error::FieldError;
 use hub_core::id::{ServiceName, StepName};
 use hub_core::message::{Fingerprint, MessageInput, Template};
 use hub_core::saga::{Definition, MAX_STEPS, MAX_TIMEOUT_S, Step};
 use hub_types::enums::SagaResolution;
 use hub_types::resolve::SagaResolveInput;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use crate::extract::bad_field;
@@ -39,6 +40,19 @@ pub(super) struct SagaInput<'a> {
     /// The steps, in order.
     #[schema(min_items = 1, max_items = 20)]
     steps: Vec<SagaStepInput<'a>>,
+    /// Asks for a message when the saga has ended.
+    on_end: Option<SagaEndInput<'a>>,
+}
+
+/// The message that the sender service gets once the saga is completed or compensated. Its content is a `SagaEnd`.
+#[derive(ToSchema)]
+struct SagaEndInput<'a> {
+    /// Type of the message.
+    #[schema(min_length = 1, max_length = 100)]
+    message_type: String,
+    /// Any JSON that the handler needs, such as the id of an order.
+    #[schema(value_type = Option<Value>)]
+    context: Option<&'a RawValue>,
 }
 
 /// A step of a saga.
@@ -91,6 +105,10 @@ impl<'a> SagaInput<'a> {
             sender_service: reader.parsed("sender_service"),
             timeout_seconds: reader.number("timeout_seconds", 1, MAX_TIMEOUT_S),
             steps: reader.required("steps", read_steps).unwrap_or_default(),
+            on_end: reader.object("on_end", |reader| SagaEndInput {
+                message_type: reader.required("message_type", Reader::string).unwrap_or_default(),
+                context: reader.value("context"),
+            }),
         })
     }
 
@@ -113,11 +131,17 @@ impl<'a> SagaInput<'a> {
             steps.extend(step.admit(admission, &sender, &mut own_errors).await?);
             errors.extend(own_errors.into_iter().map(|error| error.with_prefix(&format!("/steps/{index}"))));
         }
+        let on_end = match &self.on_end {
+            Some(on_end) => on_end.admit(admission, &sender, &mut errors).await?,
+            None => None,
+        };
+
         let definition = Definition {
             owner: caller.subject.as_str().into(),
             key,
             timeout_s: self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_S),
             steps,
+            on_end,
             traceparent: admission.trace.parent.clone(),
         };
         if errors.is_empty() {
@@ -179,6 +203,42 @@ impl<'a> SagaStepInput<'a> {
             compensation,
             is_pivot: self.pivot.unwrap_or(false),
         }))
+    }
+}
+
+impl SagaEndInput<'_> {
+    /// Checks it like a message from the sender to itself. The result counts only if `errors` stays empty.
+    async fn admit(
+        &self,
+        admission: &Admission<'_>,
+        sender: &ServiceName,
+        errors: &mut Vec<FieldError>,
+    ) -> Result<Option<Template>, Problem> {
+        let Admission { hub, deadline, .. } = *admission;
+        hub.require_formats(Formats::V0_5, "/on_end", deadline).await?;
+        if hub.target(sender, deadline).await?.is_none_or(|service| service.is_topic()) {
+            let detail = format!("goes to the sender, but no service {sender} is registered");
+            errors.push(FieldError::invalid("/on_end", detail));
+            return Ok(None);
+        }
+
+        // The context becomes a part of the content, and has its limits.
+        let context = self.context.map_or("null", RawValue::get);
+        let message = format!(r#"{{"message_type":{},"content":[{context}]}}"#, json!(self.message_type));
+        let complete = |input: &mut MessageInput| {
+            input.sender_service = Some(sender.to_string());
+            input.target_service = Some(sender.to_string());
+        };
+        match admission.admit_template(json::stored(&message)?, &MESSAGE_FIELDS, complete).await? {
+            Ok(template) => Ok(Some(Template { content: context.into(), ..template })),
+            Err(found) => {
+                for error in found {
+                    let field = if error.pointer == "/content" { "/context" } else { &error.pointer };
+                    errors.push(FieldError { pointer: format!("/on_end{field}"), ..error });
+                }
+                Ok(None)
+            }
+        }
     }
 }
 

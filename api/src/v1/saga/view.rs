@@ -60,6 +60,13 @@ pub(super) struct SagaView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     erased_at: Option<Timestamp>,
+    /// The type of the message that announces its end, if it has asked for one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    end_message_type: Option<&'a str>,
+    /// The id of that message. The store has it a moment after the saga has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    end_message_id: Option<MessageId>,
     /// Its steps, in order.
     steps: Vec<SagaStepView<'a>>,
 }
@@ -234,6 +241,8 @@ impl<'a> SagaView<'a> {
             expires_at: current.and_then(|_| saga.expires_at()),
             ended_at: saga.ended_at(),
             erased_at: saga.erased_at,
+            end_message_type: saga.definition.on_end.as_ref().map(|end| &*end.message_type),
+            end_message_id: saga.end_message_id(),
             steps: steps
                 .map(|(index, step)| step_view(saga, index, step, shows_contents))
                 .collect::<Result<_, _>>()?,

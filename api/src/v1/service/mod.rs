@@ -50,6 +50,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(blocked_keys::list))
         .routes(routes!(operate::pause))
         .routes(routes!(operate::resume))
+        .routes(routes!(operate::retry))
         .routes(routes!(secret::rotate_secret))
         .routes(routes!(test_delivery::test))
         .routes(routes!(change::deregister_instance))

@@ -1,12 +1,15 @@
-//! Operator actions on services: pause and maintenance.
+//! Operator actions on services: pause, retry and maintenance.
 
 use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use hub_core::control::{Formats, ServiceChange};
+use hub_core::control::{Command, Formats, ServiceChange};
+use hub_core::id::ServiceName;
+use hub_core::port::RetryScope;
 use hub_types::service::MaintenanceInput;
 
 use super::change::{authorized_service, if_match_only, instance_id, set_change_headers};
@@ -92,9 +95,8 @@ async fn set_paused(
     let request = ServiceRequest { hub, change, service: &service, expected };
     let action = if paused { "service.pause" } else { "service.resume" };
     let changed = request.apply(action, pause).await?;
-    if !paused && let Err(problem) = end_cooldowns(hub, change, &service).await {
-        // The service is resumed, and the pauses of single instances end by themselves.
-        tracing::warn!(%service, reason = problem.reason(), "its paused instances get no deliveries yet");
+    if !paused {
+        try_end_cooldowns(hub, change, &service).await;
     }
     service_response(hub, change, changed)
 }
@@ -106,6 +108,43 @@ fn service_response(hub: &Hub, change: &ChangeRequest, changed: ChangeResult) ->
         Json(ServiceView::new(&service, &hub.view.current(), &change.caller.0)).into_response();
     set_change_headers(hub, &mut response, &service, index);
     Ok(response)
+}
+
+/// Retry now
+///
+/// Makes all messages of the service due that wait for a retry, even if it has asked for the delay. The early attempt uses up no
+/// retry. An open circuit breaker allows a probe soon. A pause, scheduled messages and dead letters stay as they are.
+#[utoipa::path(
+    post,
+    path = "/api/v1/services/{name}/retry",
+    operation_id = "retryService",
+    tag = "services",
+    params(("name" = String, Path, description = "The service's name."), ReasonHeader),
+    responses((status = 204, description = "The messages become due in a moment.")),
+)]
+pub(super) async fn retry(
+    State(hub): State<Arc<Hub>>,
+    change: ChangeRequest,
+    Path(name): Path<String>,
+    params: Params,
+    body: Body,
+) -> Result<StatusCode, Problem> {
+    let service = authorized_service(&change, &name)?;
+    change.require_path_only(&hub, params, body).await?;
+    hub.require_formats_for_call(Formats::V0_5).await?;
+
+    let command = Command::ExpediteRetries { service: service.clone(), retries: RetryScope::All };
+    change.audited(&hub, "service.retry", &service, change.propose(&hub, command, hub.deadline())).await?;
+
+    try_end_cooldowns(&hub, &change, &service).await;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// A failure does not fail the request: its change is made, and the cooldowns of single instances end by themselves.
+async fn try_end_cooldowns(hub: &Hub, change: &ChangeRequest, service: &ServiceName) {
+    if let Err(problem) = end_cooldowns(hub, change, service).await {
+        tracing::warn!(%service, reason = problem.reason(), "its paused instances get no deliveries yet");
+    }
 }
 
 /// Put an instance into maintenance, or take it out

@@ -20,8 +20,7 @@ pub(super) async fn find(
     correlation_id: &str,
     records: &[Record],
 ) -> Result<Vec<Arc<Saga>>, Problem> {
-    let mut ids: BTreeSet<SagaId> =
-        records.iter().filter_map(|record| record.message.saga()).map(|saga| saga.origin.id).collect();
+    let mut ids: BTreeSet<SagaId> = records.iter().filter_map(|record| record.message.saga_id()).collect();
     ids.extend(table.open().values().filter(|saga| has_step_with(saga, correlation_id)).map(|saga| saga.id));
 
     // A saga can outlive its messages.

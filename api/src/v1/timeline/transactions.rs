@@ -74,7 +74,7 @@ pub(super) async fn find(
 /// The messages that the hub sends by itself join no transaction.
 fn may_have_joined(record: &Record) -> bool {
     let message = &record.message;
-    message.publication().is_none() && message.saga().is_none() && message.schedule().is_none()
+    message.publication().is_none() && message.saga_id().is_none() && message.schedule().is_none()
 }
 
 struct Search<'a> {

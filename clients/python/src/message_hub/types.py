@@ -839,6 +839,15 @@ class RoutesView(TypedDict):
 SagaCause: TypeAlias = Literal['rejected', 'failed', 'timeout', 'aborted']
 
 
+class SagaEndInput(TypedDict):
+    """
+    The message that the sender service gets once the saga is completed or compensated. Its content is a `SagaEnd`.
+    """
+
+    context: NotRequired[Any]
+    message_type: str
+
+
 class SagaMessageInput(TypedDict):
     """
     The action or the compensation of a step. The fields are those of any message.
@@ -1963,11 +1972,26 @@ class SagaContext(TypedDict):
     step: str
 
 
+class SagaEnd(TypedDict):
+    """
+    The content of the message that announces the end of a saga.
+    """
+
+    cause: SagaCause | str | None
+    context: Any
+    failed_step: str | None
+    rejection: Any
+    replies: dict[str, Any]
+    saga_id: str
+    status: SagaStatus | str
+
+
 class SagaInput(TypedDict):
     """
     A saga to start. The whole body has at most 64 KiB.
     """
 
+    on_end: NotRequired[SagaEndInput | None]
     sender_service: NotRequired[str | None]
     steps: list[SagaStepInput]
     timeout_seconds: NotRequired[int | None]
@@ -2051,6 +2075,8 @@ class SagaView(TypedDict):
     abortable: bool
     cause: NotRequired[SagaCause | str | None]
     created_at: str
+    end_message_id: NotRequired[str | None]
+    end_message_type: NotRequired[str | None]
     ended_at: NotRequired[str | None]
     erased_at: NotRequired[str | None]
     expires_at: NotRequired[str | None]

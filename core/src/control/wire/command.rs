@@ -12,14 +12,15 @@ use super::schedule::{self, ScheduleCommandV1};
 use super::shared::HealthV1;
 use super::{
     KIND_ACCESS, KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
-    KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE, KIND_OWN_DEREGISTER,
-    KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE,
-    KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_EXPEDITE_RETRIES, KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE,
+    KIND_OWN_DEREGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA,
+    KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
 use crate::control::{Command, DatabaseCommand, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
+use crate::port::RetryScope;
 use crate::time::Timestamp;
 
 #[derive(Serialize, Deserialize)]
@@ -169,6 +170,14 @@ struct OwnDeregisterV1 {
     revision: Option<u64>,
 }
 
+frozen!(enum RetryScopeV1 of RetryScope { Nacked {}, Planned {}, All {} });
+
+#[derive(Serialize, Deserialize)]
+struct ExpediteRetriesV1 {
+    service: ServiceName,
+    retries: RetryScopeV1,
+}
+
 /// Reads a command of a later version than 1; `None` if it is not one of these.
 fn decode_newer(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
     let body = &envelope.body;
@@ -190,6 +199,7 @@ fn decode_newer(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
             let SetPausedV4 { gone, message } = decode_body(body)?;
             Some(Command::GoneForMessage(gone.into(), message))
         }
+        (KIND_SAGA, 2) => Some(Command::Saga(saga::decode_start_v2(body)?)),
         (KIND_JOB_PROGRESS, 2) => Some(Command::Job(job::decode_progress_v2(body)?)),
         _ => match registration::decode(envelope)? {
             Some(registration) => Some(Command::Register(Box::new(registration))),
@@ -271,6 +281,10 @@ fn decode_service_command(kind: Kind, body: &[u8]) -> Result<Option<Command>, Co
         KIND_OWN_DEREGISTER => {
             let OwnDeregisterV1 { service, force, revision } = decode_body(body)?;
             Command::OwnDeregister { service, force, revision }
+        }
+        KIND_EXPEDITE_RETRIES => {
+            let ExpediteRetriesV1 { service, retries } = decode_body(body)?;
+            Command::ExpediteRetries { service, retries: retries.into() }
         }
         _ => return Ok(None),
     }))
@@ -368,11 +382,15 @@ impl codec::Command for Command {
             Self::ChangeAt { service, revisions, change } => change_at(service, revisions, change),
             Self::OwnChange { service, revisions, change } => own_change(service, revisions.clone(), change),
             Self::OwnDeregister { service, force, revision } => own_deregister(service, *force, *revision),
+            Self::ExpediteRetries { service, retries } => {
+                let body = ExpediteRetriesV1 { service: service.clone(), retries: (*retries).into() };
+                Envelope::required(KIND_EXPEDITE_RETRIES, 1, &body)
+            }
             Self::Breaker(command) => breaker_command::encode(command),
             Self::Transaction(command) => transaction_command::encode(command),
             Self::Job(command) => job::encode(command),
             Self::Topic(command) => topic::encode(command),
-            Self::Saga(command) => Envelope::required(KIND_SAGA, 1, &SagaCommandV1::from(command.clone())),
+            Self::Saga(command) => saga::encode(command),
             Self::Schedule(command) => {
                 Envelope::required(KIND_SCHEDULE, 1, &ScheduleCommandV1::from(command.clone()))
             }

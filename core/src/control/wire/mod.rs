@@ -75,6 +75,7 @@ pub(super) const KIND_DATABASE: Kind = 54;
 pub(super) const KIND_ACCESS: Kind = 55;
 pub(super) const KIND_SUBSCRIBE_SINCE: Kind = 56;
 pub(super) const KIND_END_BACKFILL_PHASE: Kind = 57;
+pub(super) const KIND_EXPEDITE_RETRIES: Kind = 58;
 pub(super) const KIND_REPLY: Kind = 60;
 pub(super) const KIND_REPLY_TRANSACTION: Kind = 61;
 pub(super) const KIND_SNAPSHOT_REPLACED_TOPICS: Kind = 70;

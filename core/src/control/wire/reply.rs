@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::breaker::RefusedV1;
 use super::job::JobV1;
 use super::record::RecordV1;
-use super::saga::{SagaRefusedV1, SagaV1};
+use super::saga::{SagaRefusedV1, SagaV1, SagaV3};
 use super::schedule::{ScheduleRefusedV1, ScheduleV1};
 use super::service::{
     ServiceV1, ServiceV2, ServiceV3, ServiceV4, ServiceV5, ServiceV6, ServiceV7, ServiceV8,
@@ -127,6 +127,7 @@ enum ReplyV1 {
     Schedule { schedule: Box<ScheduleV1>, created: bool },
     Fired(MessageId),
     StrictService { service: Box<ServiceV8>, created: bool, secret: Option<Arc<str>> },
+    SagaWithEnd(Box<SagaV3>),
 }
 
 fn service(service: &Service, created: bool, secret: Option<Arc<str>>) -> ReplyV1 {
@@ -169,6 +170,9 @@ impl From<&Reply> for ReplyV1 {
                 Self::Transaction(Box::new(TransactionV1::from(&**transaction)))
             }
             Reply::Job(job) => Self::Job(Box::new((**job).clone().into())),
+            Reply::Saga(saga) if let Some(third) = SagaV3::if_needed(saga) => {
+                Self::SagaWithEnd(Box::new(third))
+            }
             Reply::Saga(saga) => Self::Saga(Box::new((**saga).clone().into())),
             Reply::Schedule { schedule, created } => {
                 Self::Schedule { schedule: Box::new((**schedule).clone().into()), created: *created }
@@ -214,6 +218,7 @@ impl From<ReplyV1> for Reply {
             ReplyV1::Breaker(record) => Self::Breaker(Arc::new((*record).into())),
             ReplyV1::Transaction(transaction) => Self::Transaction(Arc::new((*transaction).into())),
             ReplyV1::Job(job) => Self::Job(Arc::new((*job).into())),
+            ReplyV1::SagaWithEnd(saga) => Self::Saga(Arc::new((*saga).into())),
             ReplyV1::Saga(saga) => Self::Saga(Arc::new((*saga).into())),
             ReplyV1::Schedule { schedule, created } => {
                 Self::Schedule { schedule: Arc::new((*schedule).into()), created }

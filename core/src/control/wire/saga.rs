@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::KIND_SAGA;
 use super::KIND_SNAPSHOT_SAGA;
 use super::frozen::{List, Optional, frozen, frozen_arc};
 use super::template::TemplateV1;
@@ -41,7 +42,7 @@ frozen!(struct DefinitionV1 of Definition {
     timeout_s: u32,
     steps: List<StepV1>,
     traceparent: Option<Arc<str>>,
-});
+} without { on_end });
 frozen_arc!(DefinitionV1 of Definition);
 
 frozen!(struct MoveV1 of Move {
@@ -71,6 +72,29 @@ struct ErasedSagaV2 {
     erased_at: Timestamp,
 }
 
+/// Only a saga with an end message is written in this version.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SagaV3 {
+    saga: SagaV1,
+    erased_at: Option<Timestamp>,
+    on_end: TemplateV1,
+}
+
+impl SagaV3 {
+    pub(super) fn if_needed(saga: &Saga) -> Option<Self> {
+        let on_end = saga.definition.on_end.clone()?.into();
+        Some(Self { saga: saga.clone().into(), erased_at: saga.erased_at, on_end })
+    }
+}
+
+impl From<SagaV3> for Saga {
+    fn from(SagaV3 { saga, erased_at, on_end }: SagaV3) -> Self {
+        let mut saga = Self { erased_at, ..saga.into() };
+        Arc::make_mut(&mut saga.definition).on_end = Some(on_end.into());
+        saga
+    }
+}
+
 frozen!(enum SagaRefusedV1 of Refused {
     Missing {},
     TooMany {},
@@ -92,6 +116,30 @@ frozen!(enum SagaCommandV1 of SagaCommand {
     Erase { id: SagaId, at: Timestamp },
 });
 
+/// The start of a saga with an end message.
+#[derive(Serialize, Deserialize)]
+struct StartV2 {
+    id: SagaId,
+    definition: DefinitionV1,
+    on_end: TemplateV1,
+}
+
+pub(super) fn encode(command: &SagaCommand) -> Envelope {
+    if let SagaCommand::Start { id, definition } = command
+        && let Some(on_end) = definition.on_end.clone()
+    {
+        let body = StartV2 { id: *id, definition: Arc::clone(definition).into(), on_end: on_end.into() };
+        return Envelope::required(KIND_SAGA, 2, &body);
+    }
+    Envelope::required(KIND_SAGA, 1, &SagaCommandV1::from(command.clone()))
+}
+
+pub(super) fn decode_start_v2(body: &[u8]) -> Result<SagaCommand, CodecError> {
+    let StartV2 { id, definition, on_end } = decode_body(body)?;
+    let definition = Arc::new(Definition { on_end: Some(on_end.into()), ..definition.into() });
+    Ok(SagaCommand::Start { id, definition })
+}
+
 pub(super) fn size_hint(command: &SagaCommand) -> usize {
     match command {
         SagaCommand::Start { definition, .. } => 1_024 + 1_024 * definition.steps.len() + definition.bytes(),
@@ -102,6 +150,10 @@ pub(super) fn size_hint(command: &SagaCommand) -> usize {
 }
 
 pub(super) fn snapshot_part(saga: &Saga) -> Envelope {
+    if let Some(third) = SagaV3::if_needed(saga) {
+        return Envelope::required(KIND_SNAPSHOT_SAGA, 3, &third);
+    }
+
     let first = SagaV1::from(saga.clone());
     match saga.erased_at {
         None => Envelope::required(KIND_SNAPSHOT_SAGA, 1, &first),
@@ -118,6 +170,7 @@ pub(super) fn decode_part(envelope: &Envelope) -> Result<Saga, CodecError> {
             let ErasedSagaV2 { saga, erased_at } = decode_body(&envelope.body)?;
             Ok(Saga { erased_at: Some(erased_at), ..saga.into() })
         }
+        (KIND_SNAPSHOT_SAGA, 3) => Ok(decode_body::<SagaV3>(&envelope.body)?.into()),
         (kind, version) => Err(CodecError::Unknown { kind, version }),
     }
 }

@@ -152,6 +152,7 @@ impl World {
             key: None,
             timeout_s: 60,
             steps: (0..steps).map(step).collect(),
+            on_end: None,
             traceparent: None,
         };
         let now = Timestamp::EPOCH;

@@ -34,6 +34,7 @@ fn saga() -> Saga {
         key: Some(("order-7".into(), Fingerprint([7; 16]))),
         timeout_s: 300,
         steps: vec![step("pay", false), step("ship", true)],
+        on_end: None,
         traceparent: Some("trace".into()),
     };
     Saga::start(SagaId(Uuid::from_u128(9)), Arc::new(definition), at(7))

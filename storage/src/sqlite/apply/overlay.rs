@@ -24,6 +24,7 @@ pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
         sender: message.sender.clone(),
         target: message.target.clone(),
         created_at: message.created_at,
+        expires_at: message.expires_at,
         status: initial_status(message),
         attempt: 0,
         claim: None,

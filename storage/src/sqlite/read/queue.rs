@@ -39,6 +39,8 @@ const RETRIES: &str = "SELECT d.id AS id FROM (SELECT 9 AS priority UNION ALL SE
       UNION ALL SELECT 0) p CROSS JOIN deliveries d INDEXED BY deliveries_retry \
      WHERE d.target = ?1 AND d.priority = p.priority AND d.status = 'retrying' AND d.due > ?2 \
       AND (?3 OR NOT EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.error_class = ?4)) \
+      AND (?6 IS NULL OR (d.attempt - d.retry_count < ?6 \
+       AND EXISTS (SELECT 1 FROM attempts a WHERE a.id = d.id AND a.number = d.attempt AND a.outcome = 'failed'))) \
      LIMIT +?5";
 
 /// The newest due message of a target that has not failed yet. Looks only at the due messages of each priority, because millions
@@ -153,6 +155,7 @@ impl Reader {
             .bind(retries == RetryScope::All)
             .bind(Attempt::RETRY_AFTER)
             .bind(limit)
+            .bind(retries.max_free_attempts())
             .fetch_all(&self.up_to_date_pool().await?)
             .await
             .map_err(DbError::sql("looking for retries"))?;

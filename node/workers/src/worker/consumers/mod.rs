@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::delivery::{
     Ack, AttemptOutcome, ConsumerLease, DeadReason, Nack, RetryPolicy, SettleOutcome, Settlement,
+    retry_before_expiry,
 };
 use hub_core::id::ServiceName;
 use hub_core::message::Summary;
@@ -262,8 +263,12 @@ impl Consumers for ConsumerManager {
             registry.borrow().services.get(target).map(|service| service.retry.clone()).unwrap_or_default();
         let max_retries = self.allowed_retries(&policy, summary.max_retries);
         let now = clock.now();
+        let sets_delay = nack.sets_delay();
         let mut settlement = lease.nack(nack, &policy, max_retries, now, |bound| ids.random_below(bound));
         if let SettleOutcome::RetryAt { at, .. } = &mut settlement.outcome {
+            if !sets_delay {
+                *at = retry_before_expiry(*at, summary.created_at, summary.expires_at, now);
+            }
             *at = now.plus(registry.borrow().jobs.min_backoff(target, summary.created_at)).max(*at);
         }
         if queue.settle_leases(vec![settlement.clone()], deadline).await? != [true] {

@@ -9,7 +9,7 @@ use hub_core::breaker::{self, CallSubject};
 use hub_core::concurrency::LoadSignal;
 use hub_core::delivery::{
     Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, SettleOutcome,
-    Settlement, TargetResponse, TransportError,
+    Settlement, TargetResponse, TransportError, Unreadable, retry_before_expiry,
 };
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, reply_text};
@@ -313,6 +313,13 @@ impl AttemptRunner {
                 let deferral = Deferral::parse(value, self.shared.formats());
                 AttemptResult::from_deferral(deferral, policy, retries_done, max_retries, now, random_below)
             }
+            Ok(CallResponse { unreadable: Some(value), status, .. })
+                if let Some(part) = Unreadable::parse(value.as_bytes(), self.shared.formats()) =>
+            {
+                let extras = claimed.message.extras.as_deref();
+                let retries = (retries_done, max_retries);
+                AttemptResult::from_unreadable(part, *status, extras, policy, retries, now, random_below)
+            }
             _ => AttemptResult::from_response(
                 target_response,
                 policy,
@@ -406,8 +413,10 @@ impl AttemptRunner {
         };
         let mut classified = self.classify_result(claimed, &prepared.service, &result, &target_response, now);
         let policy = &prepared.service.retry;
-        let requested_delay =
-            if let TargetResponse::Http { retry_after, .. } = target_response { retry_after } else { None };
+        let requested_delay = match target_response {
+            TargetResponse::Http { retry_after, .. } if classified.unreadable.is_none() => retry_after,
+            _ => None,
+        };
         let is_test = claimed.message.id.is_test();
         if let Some(guard) = guard.as_ref().filter(|_| !is_test && classified.evidence == Evidence::Ambiguous)
         {
@@ -418,7 +427,11 @@ impl AttemptRunner {
         let is_counted = !is_test && classified.outcome != Outcome::Gone;
         let evidence = |observed| if is_counted { observed } else { Evidence::NotCounted };
         let call = breaker::CallSample::new(evidence(classified.evidence), took, requested_delay, policy);
-        let load = LoadSignal::new(&target_response, call.evidence, took);
+        let load = match classified.unreadable {
+            // No handler has run, so its latency would make the other messages look queued.
+            Some(_) => LoadSignal::Unknown,
+            None => LoadSignal::new(&target_response, call.evidence, took),
+        };
         let details =
             CallDetails { at_instance: evidence(classified.at_instance), load, awaits_earlier_call };
         let after_others = guard.and_then(|guard| guard.finish_with(&call, details));
@@ -444,6 +457,7 @@ impl AttemptRunner {
                 if prepared.service.instances.len() > 1 {
                     self.failed_instances.insert(claimed.message.id, prepared.instance.id.clone());
                 }
+
                 // The delay that an instance asks for does not hold for the others: they may get the message earlier.
                 let for_all = classified.cooldown.is_none()
                     || self.shared.breakers.cooldown(&prepared.service).is_some();
@@ -454,11 +468,10 @@ impl AttemptRunner {
                 } else {
                     now.plus(policy.backoff(claimed.retry_count, None, random_below))
                 };
-                let has_called = classified.attempt != AttemptOutcome::HubFault;
-                let in_budget =
-                    has_called.then(|| now.plus(self.shared.breakers.reserve_retry(&prepared.service)));
-                let after_jobs = Some(now.plus(self.shared.min_backoff(&claimed.message)));
-                let at = [in_budget, after_others, after_jobs].into_iter().flatten().fold(at, Timestamp::max);
+
+                let at = after_others.map_or(at, |after_others| at.max(after_others));
+                let at =
+                    self.retry_time(claimed, &prepared.service, &classified, at, honours_retry_after, now);
                 SettleOutcome::RetryAt { at, counted }
             }
             // A failed test leaves no dead letter, so there is nothing to log.
@@ -472,6 +485,8 @@ impl AttemptRunner {
         let mut attempt = self.attempt_record(claimed, prepared, classified.attempt, result, took);
         if honours_retry_after {
             attempt.error_class = Some(Attempt::RETRY_AFTER.into());
+        } else if let Some(part) = classified.unreadable {
+            attempt.error_class = Some(part.error_class().into());
         }
         if claimed.message.keeps_reply()
             && matches!(classified.attempt, AttemptOutcome::Delivered | AttemptOutcome::Rejected)
@@ -485,6 +500,27 @@ impl AttemptRunner {
             error: classified.error,
             urgent: false,
         }
+    }
+
+    /// When a message is retried whose backoff ends `at`. `is_requested`: whether the target has asked for that time.
+    fn retry_time(
+        &self,
+        Claimed { message, .. }: &Claimed,
+        service: &Service,
+        classified: &AttemptResult,
+        mut at: Timestamp,
+        is_requested: bool,
+        now: Timestamp,
+    ) -> Timestamp {
+        // The budget protects a target that fails. Messages without a handler would use it up, and delay the retries of others.
+        if classified.attempt != AttemptOutcome::HubFault && classified.unreadable.is_none() {
+            at = at.max(now.plus(self.shared.breakers.reserve_retry(service)));
+        }
+        if !is_requested {
+            at = retry_before_expiry(at, message.created_at, message.expires_at, now);
+        }
+
+        at.max(now.plus(self.shared.min_backoff(message)))
     }
 
     /// Ends an attempt that was cancelled when its request may already have left. The message is attempted again, and this

@@ -121,8 +121,14 @@ mod tests {
     #[test]
     fn reads_answers_as_the_table_says() {
         let response = |status| {
-            from_response(&Ok(CallResponse { status, retry_after: None, defer: None, body: Bytes::new() }))
-                .health
+            from_response(&Ok(CallResponse {
+                status,
+                retry_after: None,
+                defer: None,
+                unreadable: None,
+                body: Bytes::new(),
+            }))
+            .health
         };
         assert_eq!(response(204), Some(Health::Passing));
         assert_eq!(response(429), Some(Health::Warning));

@@ -23,11 +23,28 @@ pub(super) struct Round {
     triggers: Triggers,
 }
 
-/// The newest reasons for a round: the revision of a recovery, and the epoch of an operator's override of the breaker.
+/// The newest reasons for a round: three revisions, and the epoch of an operator's override of the breaker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Triggers {
+    consumer_start: u64,
     recovery: u64,
+    retry_now: u64,
     override_epoch: u64,
+}
+
+impl Triggers {
+    /// The retries that the reasons after `handled` bring forward.
+    const fn scope_since(self, handled: Self) -> Option<RetryScope> {
+        if self.retry_now > handled.retry_now || self.override_epoch > handled.override_epoch {
+            Some(RetryScope::All)
+        } else if self.recovery > handled.recovery {
+            Some(RetryScope::Planned)
+        } else if self.consumer_start > handled.consumer_start {
+            Some(RetryScope::Nacked)
+        } else {
+            None
+        }
+    }
 }
 
 /// The progress of a service.
@@ -75,13 +92,11 @@ impl Plan {
             }
             let progress = self.progress.get(&service).copied().unwrap_or_default();
             let triggers = self.triggers(state, &service);
-            let is_overridden = triggers.override_epoch > progress.triggers.override_epoch;
-            if !is_overridden && triggers.recovery <= progress.triggers.recovery {
-                continue;
-            }
+            let Some(retries) = triggers.scope_since(progress.triggers) else { continue };
+
+            // What a person asks for is not damped.
             let free_at = progress.last.map_or(now, |(last, backoff)| last.plus(backoff.current()));
-            if is_overridden || free_at <= now {
-                let retries = if is_overridden { RetryScope::All } else { RetryScope::Planned };
+            if retries == RetryScope::All || free_at <= now {
                 rounds.push(Round { service: service.clone(), retries, triggers });
             } else {
                 next = Some(next.map_or(free_at, |first| first.min(free_at)));
@@ -92,10 +107,15 @@ impl Plan {
     }
 
     fn triggers(&self, state: &State, service: &ServiceName) -> Triggers {
-        let recovery = state.recoveries.get(service).filter(|recovery| recovery.at >= self.since);
+        let revision = |retries| {
+            let recovery = state.recoveries.in_scope(service, retries);
+            recovery.filter(|recovery| recovery.at >= self.since).map_or(0, |recovery| recovery.revision)
+        };
         let manual_close = state.breakers.get(service).and_then(|record| record.manual_close());
         Triggers {
-            recovery: recovery.map_or(0, |recovery| recovery.revision),
+            consumer_start: revision(RetryScope::Nacked),
+            recovery: revision(RetryScope::Planned),
+            retry_now: revision(RetryScope::All),
             override_epoch: manual_close
                 .filter(|manual_close| manual_close.at >= self.since)
                 .map_or(0, |manual_close| manual_close.epoch),
@@ -130,7 +150,7 @@ impl Plan {
 mod tests {
     use std::sync::Arc;
 
-    use hub_core::control::Command;
+    use hub_core::control::{Command, Formats};
     use hub_core::registry::HealthCheck;
 
     use super::*;
@@ -183,6 +203,25 @@ mod tests {
         assert_eq!(harness.run_due_rounds(1_000, 1), (1, None));
         harness.register();
         assert_eq!(harness.run_due_rounds(1_001, 1), (0, Some(1_005)), "after a quiet time it starts anew");
+    }
+
+    #[test]
+    fn the_start_of_a_consumer_is_damped_but_the_request_of_a_person_is_not() {
+        for (retries, due_after) in [(RetryScope::Nacked, 5), (RetryScope::All, 1)] {
+            let mut harness = Harness::new();
+            harness.control.apply(Command::FinishUpgrade(Formats::V0_5));
+            harness.register();
+            harness.run_due_rounds(0, 1);
+
+            harness.control.apply(Command::ExpediteRetries { service: "a".parse().unwrap(), retries });
+
+            let state = harness.control.state.borrow();
+            let first_round = (1..10).find_map(|second| {
+                let (rounds, _) = harness.plan.due_rounds(&state, after(harness.start, second));
+                Some((rounds.first()?.retries, second))
+            });
+            assert_eq!(first_round, Some((retries, due_after)));
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Drives sagas on the leader of `control`, and moves those that have ended to the archive. [`hub_core::saga`] decides what to do.
 
+mod ends;
 mod metrics;
 mod moves;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use hub_core::reloadable::Reloadable;
 use hub_core::saga::RETENTION;
 use hub_core::time::Timestamp;
 
+use self::ends::EndAnnouncer;
 use self::metrics::Metrics;
 use self::moves::MoveRunner;
 use super::driver::{Ports, StepError, retry};
@@ -69,10 +71,11 @@ impl SagaDriver {
     }
 
     async fn lead(&self) {
+        let ends = EndAnnouncer::new(&self.ports);
         let archiving = async {
             let mut archived = Archived::default();
             loop {
-                archived = retry("archive sagas", || self.archive_ended(&archived)).await;
+                archived = retry("archive sagas", || self.archive_ended(&archived, &ends)).await;
                 tokio::time::sleep(ARCHIVE_INTERVAL).await;
             }
         };
@@ -80,13 +83,18 @@ impl SagaDriver {
             biased;
             () = self.ports.for_each_change(|before, after| self.record_changes(before, after)) => {}
             () = self.ports.for_each_entry(|state| state.sagas.open(), |saga| Arc::clone(&self.moves).run(saga)) => {}
+            () = ends.run() => {}
             () = archiving => {}
         }
     }
 
     /// Archives the sagas that have ended, and forgets the old ones. An external database gets them at once, so that a failover in
     /// the minute before they are forgotten cannot lose their idempotency keys.
-    async fn archive_ended(&self, earlier: &Archived) -> Result<Archived, StepError> {
+    async fn archive_ended(
+        &self,
+        earlier: &Archived,
+        ends: &EndAnnouncer<'_>,
+    ) -> Result<Archived, StepError> {
         let state = self.ports.registry.borrow().clone();
         let rewound_at = state.database.rewound_at;
         let now = self.ports.clock.now();
@@ -100,6 +108,9 @@ impl SagaDriver {
             let rows = batch.iter().map(|saga| ArchiveRow::for_saga(saga)).collect();
             self.archive.write_archive(rows, self.ports.deadline()).await?;
         }
+
+        // Nothing could send the end message of a saga that is forgotten.
+        ends.catch_up().await?;
 
         let old: Vec<_> = ended_by(forget_until).map(|saga| saga.id).collect();
         if !new.is_empty() || !old.is_empty() {

@@ -58,6 +58,7 @@ impl Fixture {
             key: Some(("key".into(), Fingerprint([1; 16]))),
             timeout_s: TIMEOUT.as_secs() as u32,
             steps: vec![step("a"), step("b")],
+            on_end: None,
             traceparent: None,
         });
         let id = SagaId(message::derived_id(harness.ports.clock.now(), &[]).0);
