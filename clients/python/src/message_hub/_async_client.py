@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
 
@@ -17,10 +17,15 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport
-from .types import MessageInput, RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
-
-if TYPE_CHECKING:
-    from .types import SagaEndInput
+from .types import (
+    MessageInput,
+    RegisteredView,
+    SagaEndInput,
+    SagaStepInput,
+    SagaView,
+    ScheduleInput,
+    ScheduleView,
+)
 
 ReplyT = TypeVar("ReplyT")
 
@@ -179,7 +184,7 @@ class AsyncHub:
         *,
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
-        on_end: "SagaEndInput | None" = None,
+        on_end: SagaEndInput | None = None,
     ) -> str:
         """Starts a saga. Returns its id once it is durable; the hub runs it from there.
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any, TypedDict
 from urllib.parse import quote, urlsplit
 
 from ._direct_writes import warn_in_transaction
@@ -23,13 +23,11 @@ from .types import (
     MessageInput,
     RegisteredView,
     RetryInput,
+    SagaEndInput,
     SagaStepInput,
     ScheduleInput,
     TransactionsInput,
 )
-
-if TYPE_CHECKING:
-    from .types import SagaEndInput
 
 # Proxies cut a silent connection, often after 30 or 60 seconds.
 _MAX_WAIT = 25
@@ -183,7 +181,7 @@ def subscribe(
 
 
 def saga(
-    steps: Sequence[SagaStepInput], timeout_seconds: int | None, on_end: "SagaEndInput | None"
+    steps: Sequence[SagaStepInput], timeout_seconds: int | None, on_end: SagaEndInput | None
 ) -> dict[str, object]:
     body: dict[str, object] = {"timeout_seconds": timeout_seconds, "steps": steps}
     # A hub before 0.5 refuses the field, even as null.
@@ -196,7 +194,7 @@ def start_saga(
     sender: str,
     steps: Sequence[SagaStepInput],
     timeout_seconds: int | None,
-    on_end: "SagaEndInput | None",
+    on_end: SagaEndInput | None,
     key: str | None,
 ) -> Call:
     body = {"sender_service": sender, **saga(steps, timeout_seconds, on_end)}

@@ -4,7 +4,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import Any, TypeVar, overload
 
 from typing_extensions import Self, Unpack
 
@@ -18,10 +18,15 @@ from ._exits import run_consumer
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import Transport
-from .types import MessageInput, RegisteredView, SagaStepInput, SagaView, ScheduleInput, ScheduleView
-
-if TYPE_CHECKING:
-    from .types import SagaEndInput
+from .types import (
+    MessageInput,
+    RegisteredView,
+    SagaEndInput,
+    SagaStepInput,
+    SagaView,
+    ScheduleInput,
+    ScheduleView,
+)
 
 ReplyT = TypeVar("ReplyT")
 
@@ -190,7 +195,7 @@ class Hub:
         *,
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
-        on_end: "SagaEndInput | None" = None,
+        on_end: SagaEndInput | None = None,
     ) -> str:
         """Starts a saga. Returns its id once it is durable; the hub runs it from there.
 

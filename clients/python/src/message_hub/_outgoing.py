@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from typing_extensions import Unpack
 
@@ -17,10 +17,7 @@ from ._outgoing_checks import check_message, check_saga
 from ._pruning import timestamp_before
 from ._scope import Scope, open_scopes
 from ._tracing import Inherited, inherited, producer_span
-from .types import SagaStepInput
-
-if TYPE_CHECKING:
-    from .types import SagaEndInput
+from .types import SagaEndInput, SagaStepInput
 
 logger = logging.getLogger("message_hub")
 
@@ -68,7 +65,7 @@ class Outgoing:
         *,
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
-        on_end: "SagaEndInput | None" = None,
+        on_end: SagaEndInput | None = None,
     ) -> None:
         """Adds the start of a saga. It has no id before the commit: use `on_end` to learn how it ends."""
         row: dict[str, object] = {"saga": saga(steps, timeout_seconds, on_end)}
