@@ -2,7 +2,7 @@
 
 import { drizzle } from "drizzle-orm/node-postgres";
 import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
-import { Hub, outgoing, PostgresDatabase, Receiver } from "message-hub";
+import { Hub, outgoing, PostgresDatabase, Receiver, type SagaEnd } from "message-hub";
 import { DrizzleDatabase } from "message-hub/drizzle";
 import * as schema from "message-hub/drizzle/pg";
 import pg from "pg";
@@ -24,6 +24,10 @@ new Receiver({ database })
     }),
   )
   .on("valibot", v.object({ id: v.number() }), ({ content }) => content.id.toFixed())
+  .on<SagaEnd<{ id: number }>>("ended", ({ content }) => [
+    content.saga_id.trim(),
+    content.context.id.toFixed(),
+  ])
   .on<string>("unchecked", ({ content }) => content.trim());
 
 (await hub.request("a", "t", null, { reply: z.string() })).trim();

@@ -8,6 +8,7 @@ import express from "express";
 import Sqlite from "libsql";
 import { Hub, Participant, PostgresDatabase, Receiver, Reject, Retry, SQLiteDatabase } from "message-hub";
 import pg from "pg";
+import { z } from "zod";
 
 const mode = process.argv[2];
 
@@ -65,14 +66,13 @@ receiver.on("describe*", (message) => ({
 receiver.on("large", () => "x".repeat(70_000));
 receiver.on("not-json", () => ({ items: new Map([[1, 2]]) }));
 receiver.on("ignore", () => {});
-receiver.on("generator", function* () {
-  yield;
-});
+receiver.on("generator", () => (function* () {})());
 receiver.on("error", () => new Error());
 receiver.on("reject", () => new Reject("no thanks"));
 receiver.on("recover", async () => (await participant.recover(hub)).map((branch) => branch.transactionId));
 receiver.on("prune", () => database.prune());
 receiver.on("prune-with-hub", () => database.prune({ hub, olderThanDays: 0 }));
+receiver.on("typed", z.int(), () => {});
 receiver.on("echo", async ({ content }) => content);
 
 receiver.on("fail-once", ({ attempt, content }) => {

@@ -4,9 +4,16 @@ export type SqlValue = string | number | null;
 export type Dialect = "postgres" | "sqlite";
 export type Work<Connection, T> = (connection: Connection) => T | Promise<T>;
 
+/** A pool of `pg` or Postgres.js, or any object that has its size in the same place. */
+export interface ConnectionPool {
+  options?: { max?: number };
+}
+
 /** Pass it to `new Database`. `Raw` differs from `Connection` only if `guard` converts it. */
 export interface DatabaseAdapter<Connection, Raw = Connection> {
   dialect: Dialect;
+  /** Where the connections come from. Handlers leave one of them free, for queries outside their transactions. */
+  pool?: ConnectionPool;
   /** Begins a transaction of its own. Commits if `work` resolves, and rolls back if it rejects. */
   transaction<T>(work: (raw: Raw) => Promise<T>): Promise<T>;
   /** Runs one statement, and returns its rows. The parameters are `$1`, `$2` in PostgreSQL, and `?` in SQLite. */
@@ -14,6 +21,10 @@ export interface DatabaseAdapter<Connection, Raw = Connection> {
   /** The connection for the application. Default: a proxy of `raw` that refuses use after the transaction. */
   guard?(raw: Raw, scope: TransactionScope<Connection>): Connection;
 }
+
+/** An adapter with a guard of its own. */
+export type GuardedAdapter<Connection, Raw = Connection> = DatabaseAdapter<Connection, Raw> &
+  Required<Pick<DatabaseAdapter<Connection, Raw>, "guard">>;
 
 /** A transaction, or a savepoint in one. */
 export interface TransactionScope<Connection> {

@@ -3,7 +3,7 @@
 import { mayConfirm } from "./commits.js";
 import { codes, hasCode, NotAcceptedError } from "./errors.js";
 import { stringify } from "./json.js";
-import { commonDestination, toInput, type MessageOptions } from "./message.js";
+import { toInput, type MessageOptions } from "./message.js";
 import type { Schemas } from "./schema.js";
 import { traceSend } from "./tracing.js";
 import { newKey, path, type Transport } from "./transport.js";
@@ -78,7 +78,7 @@ export class Outbox extends Batch {
         `held messages of ${this.sender} do not keep the order of their key across a crash: use \`outgoing\``,
       );
 
-    const results = await traceSend(commonDestination(this.messages), () => this.#holdAll());
+    const results = await traceSend(this.messages, () => this.#holdAll());
     const ended = results.find(({ status }) => status !== "held");
     if (ended)
       throw new NotAcceptedError(

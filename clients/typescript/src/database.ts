@@ -7,11 +7,13 @@ import { Attempt, currentAttempt } from "./attempt.js";
 import type { Outbox } from "./batches.js";
 import { trackDatabase } from "./commits.js";
 import { refuseUnknown } from "./config.js";
+import { requireHandler } from "./handler-checks.js";
 import type { Hub } from "./hub.js";
 import type { Handler, Message } from "./message.js";
 import { Mutex } from "./mutex.js";
 import { runOnce } from "./once.js";
 import type { Participant } from "./participant.js";
+import { PoolLimit } from "./pool-limit.js";
 import { Pruner, RETENTION_DAYS } from "./pruning.js";
 import { runStep } from "./saga-steps.js";
 import { Scope, type Hook } from "./scope.js";
@@ -22,6 +24,8 @@ import { warnOnce } from "./warnings.js";
 const INSERT_OUTBOX = "INSERT INTO hub_outbox (message_id) VALUES (?)";
 const STEPS_KEPT =
   "prune keeps the old steps of sagas, because a stuck saga may still need them: pass { hub } to delete those of ended sagas";
+const WRAPPED_TWICE =
+  "a handler is wrapped in database.once twice, so it rejects every message outside a saga: remove one";
 
 export interface TransactionOptions<Connection> {
   /**
@@ -38,6 +42,7 @@ export class Database<Connection> {
   readonly participants: Participant<unknown, unknown>[] = [];
   /** SQLite has one writer at a time, and waiting for its lock would block the event loop. */
   private readonly writer: Mutex | undefined;
+  private readonly onceHandlers = new WeakSet<object>();
 
   /** For an ORM or a driver that has no class of its own. The tables of `schemaSql` must exist. */
   constructor(private readonly adapter: DatabaseAdapter<Connection, unknown>) {
@@ -56,7 +61,8 @@ export class Database<Connection> {
     const due: Hook[] = [];
     const begin = () => currentAttempt.run(attempt, () => Scope.begin(this.adapter, work, due));
     try {
-      return await (this.writer ? this.writer.run(begin) : begin());
+      if (this.writer) return await this.writer.run(begin);
+      return await (attempt ? this.withPoolLimit(begin) : begin());
     } finally {
       for (const hook of due) await hook();
     }
@@ -91,6 +97,9 @@ export class Database<Connection> {
   once<Content = unknown>(
     handler: (message: Message<Content>, connection: Connection) => unknown,
   ): Handler<Content> {
+    requireHandler(handler, "receiver.on(type, schema, database.once(async (message, tx) => …))");
+    if (this.onceHandlers.has(handler)) warnOnce(console, WRAPPED_TWICE);
+
     const wrapped: Handler<Content> = async (message) => {
       const attempt = Attempt.of(message);
       attempt?.throwIfAborted();
@@ -101,6 +110,7 @@ export class Database<Connection> {
 
     // The record comes first: neither a repeat nor a compensation with nothing to undo needs its content.
     validateInside.set(wrapped, (schema) => this.once(validating(schema, handler)));
+    this.onceHandlers.add(wrapped);
     return wrapped;
   }
 
@@ -157,6 +167,17 @@ export class Database<Connection> {
       await this.hold(connection, outbox);
       afterCommit.push(() => outbox.confirm());
     });
+  }
+
+  /**
+   * Begins the transaction of a handler or a participant.
+   * @internal
+   */
+  withPoolLimit<T>(begin: () => Promise<T>): Promise<T> {
+    const { pool } = this.adapter;
+    const limit = PoolLimit.of(pool);
+    // The transactions that have the slots may be waiting for this one, also through a shared queue.
+    return limit && !Scope.hasStartedCaller(pool) ? limit.run(begin) : begin();
   }
 
   /** @internal */

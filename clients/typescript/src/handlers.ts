@@ -12,13 +12,13 @@ import { reportUnreadable } from "./unreadable.js";
 const TEST_TYPE = "hub.test";
 
 export class Handlers {
-  onError: ((error: unknown) => void) | undefined;
+  onError: ((error: unknown, message: Message) => void) | undefined;
   readonly #byPattern = new Map<string, { matcher: RegExp; handler: Handler }>();
   readonly #running = new Set<string>();
 
   constructor(
     private readonly inbox: Inbox,
-    private readonly logger: Logger,
+    readonly logger: Logger,
     private readonly timeoutMs: number | undefined,
     private readonly rejectsUnreadable: boolean,
   ) {}
@@ -41,7 +41,7 @@ export class Handlers {
     try {
       return await this.runOrThrow(attempt);
     } catch (error) {
-      this.onError?.(error);
+      this.onError?.(error, attempt.message);
       return classify(id, error, attempt.logger);
     } finally {
       this.#running.delete(id);

@@ -4,10 +4,10 @@ import { Outbox, Transaction } from "./batches.js";
 import { inRange, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
 import { Consumer, type ConsumeOptions } from "./consumer.js";
 import { startHeartbeats } from "./heartbeats.js";
-import { commonDestination, toInput, type MessageOptions, type Recipient } from "./message.js";
+import { toInput, type MessageOptions, type Recipient } from "./message.js";
 import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
-import { awaitSaga } from "./sagas.js";
+import { awaitSaga, toSagaInput, type SagaOptions } from "./sagas.js";
 import type { Schemas } from "./schema.js";
 import { Scope } from "./scope.js";
 import { DAY_MS } from "./timers.js";
@@ -35,6 +35,8 @@ export type BatchMessage = Omit<Schemas["MessageInput"], "sender_service">;
 /** The settings of a service, as the REST API and a manifest name them. */
 export type Registration = Omit<Schemas["RegistrationInput"], "name">;
 
+type SendCall = Call & { body: Schemas["MessageInput"] };
+
 /** A client that acts as one service. Each call fails over between the nodes, and retries until its timeout. */
 export class Hub {
   readonly service: string;
@@ -56,7 +58,7 @@ export class Hub {
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     const call = this.#sendCall({ target_service: target }, type, content, options);
-    return this.#send(target, call);
+    return this.#send(call);
   }
 
   /** Sends a message to each subscriber of a topic. Resolves to its id once it is durable. */
@@ -67,7 +69,7 @@ export class Hub {
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     const call = this.#sendCall({ topic }, type, content, options);
-    return this.#send(topic, call);
+    return this.#send(call);
   }
 
   /** Sends up to 1,000 messages, of which the hub accepts all or none. Resolves to their ids. */
@@ -75,7 +77,7 @@ export class Hub {
     const inputs = Array.from(messages, (message) => ({ sender_service: this.service, ...message }));
     if (inputs.length === 0) return [];
 
-    const { results } = await traceSend(commonDestination(inputs), () =>
+    const { results } = await traceSend(inputs, () =>
       this.call<{ results: Schemas["AcceptedView"][] }>(
         "POST",
         "/messages/batch?atomic=true",
@@ -97,7 +99,7 @@ export class Hub {
     if (reply) requireSchema(reply);
 
     const call = this.#sendCall({ target_service: target }, type, content, options);
-    return (await traceSend(target, () => awaitReply(this.#transport, call, timeoutMs, reply))) as Reply;
+    return (await traceSend([call.body], () => awaitReply(this.#transport, call, timeoutMs, reply))) as Reply;
   }
 
   /** Registers this service. With `url` and a health check of the kind `ttl`, heartbeats run until `close`. */
@@ -170,18 +172,16 @@ export class Hub {
     await build(transaction);
     // The hub collects votes for up to ten seconds.
     const call = { body: { ...transaction.close(), metadata }, idempotencyKey, signal, waitMs: 10_000 };
-    return traceSend(undefined, () => this.#transport.run("POST", "/transactions?mode=one_shot", call));
+    return traceSend([], () => this.#transport.run("POST", "/transactions?mode=one_shot", call));
   }
 
   /** Starts a saga. Resolves to its id once it is durable; the hub runs it from there. */
   async startSaga(
     steps: Schemas["SagaStepInput"][],
-    { timeoutSeconds, ...options }: CallOptions & { timeoutSeconds?: number } = {},
+    { timeoutSeconds, onEnd, ...options }: SagaOptions & CallOptions = {},
   ): Promise<string> {
-    const body = { sender_service: this.service, timeout_seconds: timeoutSeconds, steps };
-    const saga = await traceSend(undefined, () =>
-      this.call<Schemas["SagaView"]>("POST", "/sagas", body, options),
-    );
+    const body = { sender_service: this.service, ...toSagaInput(steps, { timeoutSeconds, onEnd }) };
+    const saga = await traceSend([], () => this.call<Schemas["SagaView"]>("POST", "/sagas", body, options));
     return saga.id;
   }
 
@@ -217,12 +217,17 @@ export class Hub {
   }
 
   /** @internal */
+  redirect(url: string, token: string): () => void {
+    return this.#transport.redirect(url, token);
+  }
+
+  /** @internal */
   get logger(): Logger {
     return this.#transport.logger;
   }
 
-  #send(destination: string, call: Call): Promise<string> {
-    return traceSend(destination, async () => {
+  #send(call: SendCall): Promise<string> {
+    return traceSend([call.body], async () => {
       const { id } = await this.#transport.run<Schemas["AcceptedView"]>("POST", "/messages", call);
       recordMessageId(id);
       return id;
@@ -234,7 +239,7 @@ export class Hub {
     type: string,
     content: unknown,
     { idempotencyKey, signal, ...options }: MessageOptions & CallOptions,
-  ): Call {
+  ): SendCall {
     return { body: toInput(this.service, recipient, type, content, options), idempotencyKey, signal };
   }
 }

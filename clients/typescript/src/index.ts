@@ -1,6 +1,6 @@
 /** Send and receive messages through Message Hub. */
 
-export type { DatabaseAdapter, TransactionScope } from "./adapter.js";
+export type { ConnectionPool, DatabaseAdapter, TransactionScope } from "./adapter.js";
 export type { Outbox, Transaction } from "./batches.js";
 export type { ClientOptions, Logger } from "./config.js";
 export type { ConsumeOptions } from "./consumer.js";
@@ -29,6 +29,7 @@ export {
 export { outgoing, type Outgoing } from "./outgoing.js";
 export { Participant, type Branch, type ParticipantSteps } from "./participant.js";
 export { Receiver, type ReceiverOptions } from "./receiver.js";
+export type { SagaEnd, SagaOptions } from "./sagas.js";
 export type { Schemas } from "./schema.js";
 export { schemaSql } from "./tables.js";
 export type { StandardSchema } from "./validation.js";

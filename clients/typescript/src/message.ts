@@ -78,22 +78,12 @@ export function toInput(
   type: string,
   content: unknown,
   options: MessageOptions,
-): object {
+): Schemas["MessageInput"] {
   // Sorted, because a repeat must have the same bytes.
   const fields = (Object.keys(options) as (keyof MessageOptions)[])
     .sort()
     .map((name) => [name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`), options[name]] as const);
   return { sender_service: sender, ...recipient, message_type: type, content, ...Object.fromEntries(fields) };
-}
-
-/** The service or topic, if all messages have the same. */
-export function commonDestination(
-  messages: Pick<Schemas["MessageInput"], "target_service" | "topic">[],
-): string | undefined {
-  const [first, ...others] = new Set(
-    messages.map((message) => message.topic ?? message.target_service ?? undefined),
-  );
-  return others.length === 0 ? first : undefined;
 }
 
 export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {

@@ -6,6 +6,7 @@ import { AbortedError, currentAttempt, type Attempt } from "./attempt.js";
 import type { Logger } from "./config.js";
 import { isLazy, isThenable, NotAwaitedError, stringify } from "./json.js";
 import { Reject, Retry, type Message } from "./message.js";
+import { describeOrigin } from "./origin.js";
 import { unreadablePart, type UnreadablePart } from "./unreadable.js";
 
 export const NO_REPLY = "null";
@@ -58,9 +59,9 @@ export function classify(id: string, error: unknown, logger: Logger): Failure {
 }
 
 export function failureReason(error: unknown): string {
-  if (error instanceof Reject || error instanceof Retry)
-    return error.message.slice(0, MAX_REASON_CHARS).replace(/[\0\p{Surrogate}]/gu, "");
-  return `the handler threw ${error instanceof Error ? error.name : "an error"}`;
+  const isIntended = error instanceof Reject || error instanceof Retry;
+  const reason = isIntended ? error.message : `the handler threw ${describeOrigin(error)}`;
+  return reason.slice(0, MAX_REASON_CHARS).replace(/[\0\p{Surrogate}]/gu, "");
 }
 
 /** Awaits what a function has returned, even `items.map(async …)` without `Promise.all`. */

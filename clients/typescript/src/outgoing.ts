@@ -1,12 +1,15 @@
-/** Sends messages by inserting them into `hub_outgoing`, from where `message-hub relay` takes them. */
+/** Sends messages and starts sagas by inserting them into `hub_outgoing`, from where `message-hub relay` takes them. */
 
 import type { Executor } from "./adapter.js";
 import { currentAttempt } from "./attempt.js";
 import { detectExecutor } from "./drivers/detect.js";
 import { stringify } from "./json.js";
 import { toInput, type MessageOptions } from "./message.js";
+import { checkMessage, checkSaga } from "./outgoing-checks.js";
 import { inherited } from "./propagation.js";
 import { warnIfNoRelay } from "./relay-check.js";
+import { toSagaInput, type SagaOptions } from "./sagas.js";
+import type { Schemas } from "./schema.js";
 import { Scope } from "./scope.js";
 import { traceSend } from "./tracing.js";
 
@@ -16,20 +19,6 @@ const INSERT =
 const RETURNING_MAY_READ = `RETURNING has_table_privilege('hub_outgoing', 'SELECT')
   AND current_setting('transaction_isolation') <> 'serializable' AS readable`;
 const RELAY_CHECK_MS = 60_000;
-
-const OPTIONS: Record<keyof MessageOptions, true> = {
-  idempotencyKey: true,
-  orderingKey: true,
-  metadata: true,
-  priority: true,
-  delaySeconds: true,
-  deliverAt: true,
-  ttlSeconds: true,
-  expiresAt: true,
-  maxRetries: true,
-  keepReply: true,
-};
-const MAX_KEY_CHARS = { idempotencyKey: 255, orderingKey: 128 };
 
 let nextRelayCheck = 0;
 
@@ -54,16 +43,27 @@ export class Outgoing {
 
   /** Adds a message to a service. */
   send(target: string, type: string, content: unknown, options: MessageOptions = {}): Promise<void> {
-    checkOptions(options);
-    return traceSend(target, () =>
-      this.#insert(toInput(undefined, { target_service: target }, type, content, options)),
-    );
+    checkMessage(target, type, content, options);
+    const message = toInput(undefined, { target_service: target }, type, content, options);
+    return traceSend([message], () => this.#insert(message));
   }
 
   /** Adds a message to a topic. */
   publish(topic: string, type: string, content: unknown, options: MessageOptions = {}): Promise<void> {
-    checkOptions(options);
-    return traceSend(topic, () => this.#insert(toInput(undefined, { topic }, type, content, options)));
+    checkMessage(topic, type, content, options);
+    const message = toInput(undefined, { topic }, type, content, options);
+    return traceSend([message], () => this.#insert(message));
+  }
+
+  /** Adds the start of a saga. It has no id before the commit: use `onEnd` to learn how it ends. */
+  startSaga(steps: Schemas["SagaStepInput"][], options: SagaOptions = {}): Promise<void> {
+    // The relay puts the key into a header as it is, so it needs the form that `Hub.startSaga` gives it.
+    const given = options.idempotencyKey ?? undefined;
+    const idempotencyKey = typeof given === "string" ? encodeURI(given) : given;
+    const saga = toSagaInput(steps, options);
+    checkSaga(saga, { ...options, idempotencyKey });
+
+    return traceSend([], () => this.#insert({ saga, idempotency_key: idempotencyKey }));
   }
 
   #insert(message: object): Promise<void> {
@@ -92,20 +92,4 @@ export class Outgoing {
       if (error instanceof Error && "severity" in error) throw error;
     }
   }
-}
-
-/** The hub would refuse these only after the commit. */
-function checkOptions(options: MessageOptions): void {
-  const unknown = Object.keys(options).find((name) => !Object.hasOwn(OPTIONS, name));
-  if (unknown) throw new TypeError(`unknown option: ${unknown}`);
-
-  for (const [name, max] of Object.entries(MAX_KEY_CHARS)) {
-    const key: unknown = Reflect.get(options, name);
-    if (key === undefined || key === null) continue;
-    if (typeof key !== "string" || key === "" || [...key].length > max)
-      throw new TypeError(`${name} must be a string of 1 to ${max} characters`);
-  }
-
-  if (/\p{Control}/u.test(options.orderingKey ?? ""))
-    throw new TypeError("orderingKey must have no control characters");
 }

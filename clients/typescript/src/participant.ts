@@ -1,7 +1,9 @@
 /** A participant of distributed transactions: the state table of its branches. */
 
+import { currentAttempt } from "./attempt.js";
 import type { Database } from "./database.js";
 import { HubError } from "./errors.js";
+import { requireHandler } from "./handler-checks.js";
 import { errorResponse } from "./http.js";
 import type { Hub } from "./hub.js";
 import { Reject } from "./message.js";
@@ -59,6 +61,7 @@ export class Participant<Connection, Own = Metadata> {
     // Otherwise, this would show only after a yes, and leave the transaction stuck.
     for (const name of ["prepare", "commit", "abort"] as const) {
       if (typeof steps[name] !== "function") throw new TypeError(`a participant needs the function ${name}`);
+      requireHandler(Reflect.get(steps, name), `async ${name}(branch, tx) { … }`);
     }
 
     database.participants.push(this);
@@ -91,7 +94,7 @@ export class Participant<Connection, Own = Metadata> {
       }
       if (outcome === "committed" || outcome === "aborted") {
         const phase = outcome === "committed" ? "commit" : "abort";
-        await this.answer({ phase, branch, epoch: Number(row.epoch), deadline: row.deadline });
+        await this.#transact({ phase, branch, epoch: Number(row.epoch), deadline: row.deadline });
       }
     }
     return unknown;
@@ -99,6 +102,11 @@ export class Participant<Connection, Own = Metadata> {
 
   /** @internal */
   answer(call: BranchCall<Own>): Promise<Response> {
+    // A server that a handler has started inherits its context, in which the transaction would take a second slot.
+    return this.database.withPoolLimit(() => currentAttempt.run(undefined, () => this.#transact(call)));
+  }
+
+  #transact(call: BranchCall<Own>): Promise<Response> {
     return this.database.transaction((connection) =>
       call.phase === "status" ? this.#status(call.branch, connection) : this.#advance(call, connection),
     );

@@ -4,7 +4,8 @@ import { WebhookVerificationError } from "standardwebhooks";
 
 import { Attempt } from "./attempt.js";
 import { inRange, refuseUnknown, type Logger } from "./config.js";
-import type { Database } from "./database.js";
+import { Database } from "./database.js";
+import { requireHandler } from "./handler-checks.js";
 import { Handlers } from "./handlers.js";
 import {
   errorResponse,
@@ -24,6 +25,8 @@ import { DAY_MS } from "./timers.js";
 import { unreadableHeaders } from "./unreadable.js";
 import { withSchema, type StandardSchema } from "./validation.js";
 import { Verifier, type HubCall } from "./webhooks.js";
+
+const ON_USAGE = "receiver.on(type, async (message) => …), or receiver.on(type, schema, handler)";
 
 export interface ReceiverOptions {
   /** Verifies the hub's calls; give several during a rotation. `consume` needs none. */
@@ -66,6 +69,14 @@ export class Receiver {
     refuseUnknown(rest);
     if (database instanceof Promise) throw new TypeError("database is a promise: await it");
     if (handlerTimeoutMs !== undefined) inRange("handlerTimeoutMs", handlerTimeoutMs, 1, 7 * DAY_MS);
+    if (typeof inbox?.get !== "function")
+      throw new TypeError("inbox needs the methods get and set. For a database, use database.once");
+
+    // Messages are handled all the same, so these are only warnings.
+    if (database && typeof database.outboxState !== "function")
+      logger.warn("`database` cannot answer check-backs: pass a Database of the SDK, not your ORM or pool");
+    if (participant && typeof participant.answer !== "function")
+      logger.warn("`participant` cannot answer transactions: pass new Participant(database, steps)");
 
     this.handlers = new Handlers(inbox, logger, handlerTimeoutMs, rejectUnreadable);
     this.#secrets = [secret].flat();
@@ -79,7 +90,18 @@ export class Receiver {
   /** The handler gets the output of the schema. A content that does not fit is rejected, or retried in a saga. */
   on<Content>(type: string, schema: StandardSchema<Content>, handler: Handler<Content>): this;
   on(type: string, ...args: [Handler] | [StandardSchema, Handler]): this {
-    if (typeof args.at(-1) !== "function") throw new TypeError("the last argument must be the handler");
+    if (typeof type !== "string" || args.length > 2) throw new TypeError(`write ${ON_USAGE}`);
+
+    const handler = args.length === 1 ? args[0] : args[1];
+    requireHandler(handler, ON_USAGE);
+    if ((handler as unknown) === Database.prototype.once)
+      throw new TypeError("once needs the handler: write database.once(async (message, tx) => …)");
+    // Only a warning, because the parameter may be optional.
+    if (handler.length > 1)
+      this.#logger.warn(
+        `the handler of ${type} takes a second argument, but gets only the message: for a transaction, wrap it in database.once`,
+      );
+
     this.handlers.add(type, args.length === 1 ? args[0] : withSchema(...args));
     return this;
   }

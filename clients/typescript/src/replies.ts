@@ -1,5 +1,6 @@
 /** Waits for the reply to a message. */
 
+import { warnIfInTransaction } from "./direct-writes.js";
 import { ReplyError, ReplyTimeoutError } from "./errors.js";
 import { DROPPED_REPLY } from "./outcome.js";
 import type { Schemas } from "./schema.js";
@@ -21,6 +22,8 @@ export async function awaitReply(
   timeoutMs: number,
   schema?: StandardSchema,
 ): Promise<unknown> {
+  if (!send.idempotencyKey) warnIfInTransaction("/messages", send.body, transport.logger);
+
   const idempotencyKey = send.idempotencyKey ?? newKey();
   const deadline = performance.now() + timeoutMs;
   let outcome: Outcome | undefined;

@@ -1,11 +1,31 @@
-/** Waits for the end of a saga. */
+/** The request that starts a saga, and the wait for its end. */
 
 import { MAX_WAIT_MS } from "./replies.js";
 import type { Schemas } from "./schema.js";
 import { path, type Transport } from "./transport.js";
 
+export interface SagaOptions {
+  /** Makes a repeat start no second saga. */
+  idempotencyKey?: string;
+  /** The time for all actions before the pivot; default 300. */
+  timeoutSeconds?: number;
+  /** The message that this service gets once the saga is completed or compensated. Its content is a `SagaEnd`. */
+  onEnd?: Schemas["SagaEndInput"];
+}
+
+/** How a saga has ended. `context` is that of `onEnd`. */
+export type SagaEnd<Context = unknown> = Omit<Schemas["SagaEnd"], "context"> & { context: Context };
+
 /** The statuses in which a saga moves by itself. */
 export const SAGA_ACTIVE = ["running", "compensating"];
+
+/** The body of a start, without its sender. */
+export function toSagaInput(
+  steps: Schemas["SagaStepInput"][],
+  { timeoutSeconds, onEnd }: SagaOptions,
+): Schemas["SagaInput"] {
+  return { timeout_seconds: timeoutSeconds, steps, on_end: onEnd };
+}
 
 /** Short waits leave time to fail over if a node hangs. */
 export async function awaitSaga(

@@ -4,6 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 
 import {
   withPlaceholders,
+  type ConnectionPool,
   type DatabaseAdapter,
   type Dialect,
   type Executor,
@@ -15,6 +16,7 @@ import { StackMarker } from "./async-stack.js";
 import { currentAttempt } from "./attempt.js";
 import { guardEveryUse } from "./drivers/guards.js";
 import { Mutex } from "./mutex.js";
+import { PoolLimit } from "./pool-limit.js";
 import { sleep, unlessAborted } from "./timers.js";
 import { warnOnce } from "./warnings.js";
 
@@ -71,11 +73,18 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     work: Work<Connection, T>,
     due: Hook[],
   ): Promise<T> {
+    const limit = PoolLimit.of(adapter.pool);
     let scope!: Scope<Connection>;
     // A pool may call back in the context of the connection's last user.
     const run = AsyncLocalStorage.bind(async (raw: unknown) => {
       scope = new Scope(adapter, raw);
-      const value = await scope.#run(work);
+      limit?.onAcquired(scope.#attempt?.logger ?? console);
+      let value: T;
+      try {
+        value = await scope.#run(work);
+      } finally {
+        limit?.onReleased();
+      }
 
       // PostgreSQL's COMMIT raises no error if the transaction has failed or ended. SAVEPOINT does.
       await unlessAborted(
@@ -151,6 +160,16 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
     return scope !== undefined && scope.root.#state === "open";
   }
 
+  /** The same for the transactions of all adapters. */
+  static isAnyOpenAroundCaller(): boolean {
+    return Scope.#allEnclosing().some(({ root }) => root.#state === "open");
+  }
+
+  /** Whether a transaction on this pool has started the caller, even one that has ended. */
+  static hasStartedCaller(pool: ConnectionPool | undefined): boolean {
+    return Scope.#allEnclosing().some(({ adapter }) => adapter.pool === pool);
+  }
+
   /** The scope that has started the caller, unless it has committed. */
   static aroundCaller<Connection>(adapter: Adapter<Connection>): Scope<Connection> | undefined {
     return Scope.#enclosing(adapter);
@@ -158,9 +177,13 @@ export class Scope<Connection> implements TransactionScope<Connection>, Executor
 
   /** Runs `hook` after the end of the open transaction around the caller, or at once if there is none. */
   static async afterEnclosing(hook: Hook): Promise<void> {
-    const outermost = [...(enclosing.getStore()?.values() ?? [])].find(({ root }) => root.#state === "open");
+    const outermost = Scope.#allEnclosing().find(({ root }) => root.#state === "open");
     if (outermost) outermost.root.#afterEnd.push(hook);
     else await hook();
+  }
+
+  static #allEnclosing(): Scope<unknown>[] {
+    return [...(enclosing.getStore()?.values() ?? [])];
   }
 
   static #enclosing<Connection>(adapter: Adapter<Connection>): Scope<Connection> | undefined {

@@ -15,11 +15,14 @@ import type {
 } from "@opentelemetry/api";
 
 import { currentAttempt, type Attempt } from "./attempt.js";
+import type { Schemas } from "./schema.js";
 
 export interface TraceContext {
   traceparent?: string;
   tracestate?: string;
 }
+
+type SentMessage = Pick<Schemas["MessageInput"], "target_service" | "topic" | "message_type">;
 
 interface Providers {
   trace?: TracerProvider;
@@ -48,14 +51,16 @@ export function currentTrace(): TraceContext {
   return { traceparent, tracestate };
 }
 
-/** A transaction or a saga has no single destination. */
-export function traceSend<T>(destination: string | undefined, work: () => Promise<T>): Promise<T> {
-  return inSpan("send", destination, providers().context?.active(), {}, work);
+/** The span has a destination and a type if all messages share them. A transaction or a saga passes none. */
+export function traceSend<T>(messages: SentMessage[], work: () => Promise<T>): Promise<T> {
+  const destination = common(messages.map((message) => message.topic ?? message.target_service ?? undefined));
+  const attributes = { "hub.message_type": common(messages.map((message) => message.message_type)) };
+  return inSpan("send", destination, providers().context?.active(), attributes, work);
 }
 
 export function traceProcess<T>({ message, destination }: Attempt, work: () => Promise<T>): Promise<T> {
   const active = providers().context?.active();
-  const attributes = { "messaging.message.id": message.id };
+  const attributes = { "messaging.message.id": message.id, "hub.message_type": message.type };
   return inSpan("process", destination, active && withRemoteParent(active, message), attributes, work);
 }
 
@@ -127,6 +132,10 @@ function withRemoteParent(active: Context, { traceparent = "", tracestate }: Tra
   if (!flags) return base;
   const spanContext = () => ({ traceId, spanId, traceFlags: parseInt(flags, 16), isRemote: true });
   return base.setValue(ACTIVE_SPAN, { spanContext });
+}
+
+function common<T>([first, ...others]: T[]): T | undefined {
+  return others.every((other) => other === first) ? first : undefined;
 }
 
 function spanOf(context: Context | undefined): Span | undefined {

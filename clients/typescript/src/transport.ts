@@ -10,6 +10,7 @@ import {
   type ClientOptions,
   type Logger,
 } from "./config.js";
+import { warnIfInTransaction } from "./direct-writes.js";
 import {
   codes,
   describe,
@@ -66,8 +67,8 @@ export function path(...segments: string[]): string {
 export class Transport {
   readonly logger: Logger;
   readonly timeoutMs: number;
-  readonly #urls: string[];
-  readonly #token: NonNullable<ClientOptions["token"]>;
+  #urls: string[];
+  #token: NonNullable<ClientOptions["token"]>;
   /** The index of the node that is asked first. */
   #preferred = 0;
 
@@ -80,15 +81,19 @@ export class Transport {
   }
 
   async run<T>(method: string, target: string, call: Call = {}): Promise<T> {
+    if (method === "POST" && !call.idempotencyKey) warnIfInTransaction(target, call.body, this.logger);
+
     const { waitMs = 0, timeoutMs = this.timeoutMs + waitMs, signal } = call;
     const idempotencyKey = keyText(call.idempotencyKey ?? newKey());
     const body = call.body === undefined ? undefined : stringify(call.body);
     const inherited = method === "POST" ? inheritedHeaders() : {};
-    const nodes = this.#urls.length;
+    // A call that has begun at the hub of a test must not go on at the real one.
+    const urls = this.#urls;
+    const nodes = urls.length;
     const deadline = performance.now() + timeoutMs;
     // A node that hangs must leave time for the others.
     const attemptMs = waitMs + Math.min(timeoutMs, this.timeoutMs) / nodes;
-    let node = this.#preferred;
+    let node = this.#preferred % nodes;
     let problem: Problem = {};
     let mayHaveSucceeded = false;
     let retryAfterMs = 0;
@@ -101,7 +106,7 @@ export class Transport {
         ...(body !== undefined && { "content-type": "application/json" }),
         "idempotency-key": encodeURI(idempotencyKey),
       };
-      const request = new Request(`${this.#urls[node]}/api/v1${target}`, {
+      const request = new Request(`${urls[node]}/api/v1${target}`, {
         method,
         headers,
         body,
@@ -143,6 +148,18 @@ export class Transport {
       throw new UnknownOutcomeError(`the outcome is unknown: ${text}`, problem, idempotencyKey, options);
     }
     throw tokenError ?? new NotAcceptedError(text, problem, options);
+  }
+
+  /** Sends later calls to the hub of a test. Returns the function that undoes this. */
+  redirect(url: string, token: string): () => void {
+    const original = { urls: this.#urls, token: this.#token };
+    this.#urls = nodeUrls(url);
+    this.#token = token;
+
+    return () => {
+      this.#urls = original.urls;
+      this.#token = original.token;
+    };
   }
 
   /** Rejects for a malformed token, which no retry would help. */

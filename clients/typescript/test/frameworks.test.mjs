@@ -78,9 +78,9 @@ test("each way to send passes on the trace and the correlation id, and a repeat 
   const first = new Receiver().on("first", async () => {
     await hub.sendBatch([{ target_service: "next", message_type: "batch", content: null }]);
     await hub.transaction((transaction) => transaction.send("next", "transaction", null));
-    await hub.startSaga([
-      { name: "a", target_service: "next", action: { message_type: "saga", content: null } },
-    ]);
+    const steps = [{ name: "a", target_service: "next", action: { message_type: "saga", content: null } }];
+    await hub.startSaga(steps);
+    await database.transaction((db) => outgoing(db).startSaga(steps));
     await database.outbox(hub, (_, outbox) => outbox.send("next", "held", null));
     await database.transaction((db) => outgoing(db).send("next", "row", null));
     return send();
@@ -94,7 +94,7 @@ test("each way to send passes on the trace and the correlation id, and a repeat 
   assert.equal(await send(), id);
   await server.waitUntilIdle();
 
-  assert.equal(seen.length, 6);
+  assert.equal(seen.length, 7);
   for (const { type, traceparent, tracestate, metadata } of seen) {
     assert.deepEqual(
       [type, traceparent?.split("-")[1], tracestate, metadata.correlation_id],

@@ -20,3 +20,8 @@ export async function pullService(server, name) {
   await hub.register({ delivery: { mode: "pull" }, retry: { base_ms: 100 } });
   return hub;
 }
+
+export function recordingLogger() {
+  const warnings = [];
+  return { warnings, warn: (text) => warnings.push(text), error: console.error };
+}

@@ -1,6 +1,6 @@
 /** SQLite through `@libsql/client`, as Drizzle uses it. */
 
-import type { DatabaseAdapter, SqlValue } from "../adapter.js";
+import type { GuardedAdapter, SqlValue } from "../adapter.js";
 import { checkStatement, intercept } from "./guards.js";
 
 interface Statement {
@@ -19,7 +19,7 @@ export interface LibsqlClient {
   transaction(mode: "write"): Promise<LibsqlTransaction>;
 }
 
-export function libsqlAdapter(client: LibsqlClient): Required<DatabaseAdapter<LibsqlTransaction>> {
+export function libsqlAdapter(client: LibsqlClient): GuardedAdapter<LibsqlTransaction> {
   return {
     dialect: "sqlite",
     query: queryLibsql,

@@ -1,6 +1,6 @@
 /** PostgreSQL through node-postgres. */
 
-import type { DatabaseAdapter, SqlValue } from "../adapter.js";
+import type { ConnectionPool, GuardedAdapter, SqlValue } from "../adapter.js";
 import { AbortedError } from "../attempt.js";
 import { Database } from "../database.js";
 import { outgoingTableSql, RECORD_TABLES, recordTableSql } from "../tables.js";
@@ -15,7 +15,7 @@ export interface PostgresClient {
   getTransactionStatus?(): string | null;
 }
 
-export interface PostgresPool<Client = PostgresClient> {
+export interface PostgresPool<Client = PostgresClient> extends ConnectionPool {
   connect(): Promise<Client>;
   /** With both overloads of `pg`, TypeScript infers `Client`. */
   connect(callback: never): void;
@@ -62,15 +62,14 @@ async function createIfMissing(client: PostgresClient, table: string, sql: strin
   if (rows.length > 0) await client.query(sql);
 }
 
-export function pgAdapter<Client extends PostgresClient>(
-  pool: ClientSource<Client>,
-): Required<DatabaseAdapter<Client>> {
+export function pgAdapter<Client extends PostgresClient>(pool: ClientSource<Client>): GuardedAdapter<Client> {
   // Without a listener, an idle connection that is lost would end the process. The pool replaces it.
   if (typeof pool !== "function" && pool.listenerCount("error") === 0)
     pool.on("error", (error) => console.warn(`lost an idle database connection: ${error.message}`));
 
   return {
     dialect: "postgres",
+    pool: typeof pool === "function" ? undefined : pool,
     query: queryPg,
     guard,
     async transaction(work) {

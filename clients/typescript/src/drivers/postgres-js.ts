@@ -1,17 +1,17 @@
 /** PostgreSQL through Postgres.js, as Drizzle uses it. */
 
-import type { DatabaseAdapter, SqlValue } from "../adapter.js";
+import type { ConnectionPool, GuardedAdapter, SqlValue } from "../adapter.js";
 import { checkStatement, intercept } from "./guards.js";
 
 export interface PostgresJsConnection {
   unsafe(sql: string, values?: SqlValue[]): Promise<unknown[]> & { execute(): Promise<unknown[]> };
 }
 
-export interface PostgresJsPool {
+export interface PostgresJsPool extends ConnectionPool {
   reserve(): Promise<PostgresJsConnection & { release(): void }>;
 }
 
-export function postgresJsAdapter(pool: PostgresJsPool): Required<DatabaseAdapter<PostgresJsConnection>> {
+export function postgresJsAdapter(pool: PostgresJsPool): GuardedAdapter<PostgresJsConnection> {
   // This method is new in version 4.
   if (!("identifier" in pool))
     throw new TypeError(
@@ -20,6 +20,7 @@ export function postgresJsAdapter(pool: PostgresJsPool): Required<DatabaseAdapte
 
   return {
     dialect: "postgres",
+    pool,
     query: queryPostgresJs,
     guard: (connection, scope) =>
       intercept(connection, {

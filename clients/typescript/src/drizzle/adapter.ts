@@ -5,7 +5,7 @@
  * into a rollback. So the driver's adapter runs the transaction, and Drizzle gets its guarded connection.
  */
 
-import type { DatabaseAdapter, TransactionScope, Work } from "../adapter.js";
+import type { DatabaseAdapter, GuardedAdapter, TransactionScope, Work } from "../adapter.js";
 import { libsqlAdapter, type LibsqlClient } from "../drivers/libsql.js";
 import { pgAdapter, type PostgresPool } from "../drivers/pg.js";
 import { postgresJsAdapter, type PostgresJsPool } from "../drivers/postgres-js.js";
@@ -47,7 +47,7 @@ export async function drizzleAdapter<Tx>(db: Drizzle<Tx>): Promise<DatabaseAdapt
   const sessionWith = (fields: object) =>
     Object.assign(Object.create(session) as object, { logger: writeGuard.logger }, fields);
 
-  const adapter: Required<DatabaseAdapter<Tx, unknown>> = {
+  const adapter: GuardedAdapter<Tx, unknown> = {
     ...driver,
     guard(raw, scope) {
       const guarded = driver.guard(raw, scope);
@@ -67,10 +67,7 @@ export async function drizzleAdapter<Tx>(db: Drizzle<Tx>): Promise<DatabaseAdapt
 }
 
 /** Sessions are not part of Drizzle's stable API, so another version might run statements past the guard. */
-async function requireGuarded(
-  adapter: Required<DatabaseAdapter<unknown>>,
-  template: Template,
-): Promise<void> {
+async function requireGuarded(adapter: GuardedAdapter<unknown>, template: Template): Promise<void> {
   let isGuarded = false;
   const scope = { use: () => void (isGuarded = true) } as TransactionScope<unknown>;
 
@@ -82,7 +79,7 @@ async function requireGuarded(
   });
 }
 
-function driverAdapter(session: Session | undefined): Required<DatabaseAdapter<unknown>> {
+function driverAdapter(session: Session | undefined): GuardedAdapter<unknown> {
   if (!session) throw new TypeError("expected the result of drizzle()");
 
   const { client } = session;

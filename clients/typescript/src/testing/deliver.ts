@@ -4,16 +4,25 @@ import { randomUUID } from "node:crypto";
 
 import { Attempt } from "../attempt.js";
 import { stringify } from "../json.js";
-import type { Message } from "../message.js";
+import type { Message, SagaContext } from "../message.js";
 import { DROPPED_REPLY } from "../outcome.js";
 import type { Receiver } from "../receiver.js";
 
-/** Resolves to the reply as a caller gets it, or throws the handler's error. Pass an `id` to test a repeat. */
+interface MessageFields extends Partial<Omit<Message, "type" | "content" | "signal" | "saga">> {
+  /** `id` and `step` tie a compensation to its action. By default, it is an action without earlier replies. */
+  saga?: Pick<SagaContext, "id" | "step"> & Partial<SagaContext>;
+}
+
+/**
+ * Resolves to the reply as a caller gets it, or throws the handler's error. Pass an `id` to test a repeat.
+ *
+ * An unreadable message throws `Retry` in a saga, and otherwise `Reject`.
+ */
 export async function deliver(
   receiver: Receiver,
   type: string,
   content: unknown,
-  fields: Partial<Omit<Message, "type" | "content" | "signal">> = {},
+  { saga, ...fields }: MessageFields = {},
 ): Promise<unknown> {
   const envelope = {
     id: randomUUID(),
@@ -23,8 +32,9 @@ export async function deliver(
     metadata: {},
     created_at: new Date().toISOString(),
     attempt: 1,
+    saga: saga && { ...saga, phase: saga.phase ?? "action", replies: saga.replies ?? {} },
   };
-  const attempt = new Attempt(envelope, console);
+  const attempt = new Attempt(envelope, receiver.handlers.logger);
   Object.assign(attempt.message, fields);
 
   const reply = await receiver.handlers.runOrThrow(attempt);

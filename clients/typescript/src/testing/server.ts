@@ -8,11 +8,11 @@ import { join } from "node:path";
 import { isDeepStrictEqual, promisify } from "node:util";
 
 import { Hub } from "../hub.js";
-import { Reject, Retry } from "../message.js";
 import type { Receiver } from "../receiver.js";
-import { SAGA_ACTIVE } from "../sagas.js";
 import type { Schemas } from "../schema.js";
 import { sleep } from "../timers.js";
+import { Failures } from "./failures.js";
+import { OpenSagas } from "./open-sagas.js";
 import { Relay } from "./relay.js";
 
 const POLL_MS = 20;
@@ -27,8 +27,9 @@ export class HubServer {
   readonly #consumers: Promise<void>[] = [];
   readonly #relays: Relay[] = [];
   readonly #closing = new AbortController();
-  /** The first error of a handler. It is thrown once: its retries would fail a test that has expected it. */
-  #failure: { error: unknown; isThrown: boolean } | undefined;
+  readonly #undoRedirects: (() => void)[] = [];
+  readonly #failures = new Failures();
+  readonly #openSagas = new OpenSagas();
 
   private constructor(
     readonly url: string,
@@ -71,18 +72,20 @@ export class HubServer {
     return client;
   }
 
+  /** Points a client at this hub until it is closed, such as one that the application creates at import. */
+  connect(client: Hub): void {
+    this.#undoRedirects.unshift(client.redirect(this.url, this.token));
+    this.#clients.push(client);
+  }
+
   /**
    * Consumes the messages of a pull service in the background, until the hub is closed.
    *
    * With `throwErrors`, `waitUntilIdle` or else `close` throws a handler's error, except `Retry` and `Reject`.
+   * So it does for a message that the hub retries because the receiver cannot read it.
    */
   consume(service: string, receiver: Receiver, { throwErrors = false } = {}): void {
-    if (throwErrors) {
-      receiver.handlers.onError = (error) => {
-        if (!(error instanceof Retry || error instanceof Reject))
-          this.#failure ??= { error, isThrown: false };
-      };
-    }
+    if (throwErrors) receiver.handlers.onError = (error, message) => this.#failures.observe(error, message);
 
     this.#consumers.push(this.client(service).consume(receiver, { signal: this.#closing.signal }));
   }
@@ -105,10 +108,7 @@ export class HubServer {
     let previous: unknown;
     for (;;) {
       const unsent = await Promise.all(this.#relays.map((relay) => relay.unsent()));
-      const sagas = [];
-      for (const status of SAGA_ACTIVE) {
-        sagas.push(...(await operator.call<Schemas["SagaPage"]>("GET", `/sagas?status=${status}`)).items);
-      }
+      const sagas = await this.#openSagas.read(operator);
       const { items } = await operator.call<Schemas["ServicePage"]>("GET", "/services?limit=1000");
       const backlogs = await Promise.all(
         items.map(({ name }) => operator.call<Schemas["BacklogView"]>("GET", `/services/${name}/backlog`)),
@@ -117,10 +117,11 @@ export class HubServer {
         .filter(({ depth }) => depth > 0)
         .map(({ service, depth }) => `${service}: ${depth}`)
         .concat(
-          sagas.map(({ id }) => `saga ${id}`),
+          sagas.map((id) => `saga ${id}`),
           ...unsent,
         );
-      this.#throwFailure();
+      if (open.length > 0) await this.#failures.checkUnhandled(operator);
+      this.#failures.throwFirst();
 
       // A handler may send to a service that was read already, so only two equal readings count.
       if (open.length === 0 && isDeepStrictEqual(backlogs, previous)) return;
@@ -135,16 +136,14 @@ export class HubServer {
   async close(): Promise<void> {
     for (const client of this.#clients) client.close();
     this.#closing.abort();
-    await Promise.all([...this.#consumers, ...this.#relays.splice(0).map((relay) => relay.close())]).finally(
-      this.stop,
-    );
-    this.#throwFailure();
-  }
-
-  #throwFailure(): void {
-    if (!this.#failure || this.#failure.isThrown) return;
-    this.#failure.isThrown = true;
-    throw this.#failure.error;
+    try {
+      await Promise.all([...this.#consumers, ...this.#relays.splice(0).map((relay) => relay.close())]);
+    } finally {
+      // Only now, because handlers may send until their consumers have stopped.
+      for (const undo of this.#undoRedirects.splice(0)) undo();
+      await this.stop();
+    }
+    this.#failures.throwFirst();
   }
 }
 

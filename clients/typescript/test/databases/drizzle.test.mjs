@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 
-import { TransactionRollbackError } from "drizzle-orm";
+import { sql, TransactionRollbackError } from "drizzle-orm";
 import { outgoing, Receiver, Retry } from "message-hub";
 import { DrizzleDatabase } from "message-hub/drizzle";
 import { deliver, HubServer } from "message-hub/testing";
@@ -23,10 +23,14 @@ const database = await DrizzleDatabase.open(db, hub);
 const mails = [];
 const receiver = new Receiver().on("mail", ({ content }) => void mails.push(content));
 server.consume("shop", receiver);
-server.relay(url);
+server.relay(url, { sender: "shop" });
 
 const write = (tx, name) => tx.insert(effects).values({ name });
 const mail = (tx, name) => outgoing(tx).send("shop", "mail", name);
+const startSaga = (tx, content) =>
+  outgoing(tx).startSaga([
+    { name: "mail", target_service: "shop", action: { message_type: "mail", content } },
+  ]);
 const ignore = () => {};
 
 async function assertOutcome(names, sent = []) {
@@ -39,12 +43,13 @@ beforeEach(async () => {
   await db.delete(effects);
 });
 
-test("a handler that fails twice charges and sends once", async () => {
+test("a handler that fails twice charges, sends and starts its saga once", async () => {
   receiver.on(
     "charge",
     database.once(async ({ attempt }, tx) => {
       await write(tx, "charge");
       await mail(tx, "row");
+      await startSaga(tx, "saga");
       await database.outbox(hub, (_, outbox) => outbox.send("shop", "mail", "held"));
       if (attempt < 3) throw new Retry();
       return [attempt, await tx.query.effects.findMany()];
@@ -52,7 +57,7 @@ test("a handler that fails twice charges and sends once", async () => {
   );
 
   assert.deepEqual(await hub.request("shop", "charge", null), [3, [{ name: "charge" }]]);
-  await assertOutcome(["charge"], ["held", "row"]);
+  await assertOutcome(["charge"], ["held", "row", "saga"]);
 });
 
 test("a write through db is refused inside a handler, and nowhere else", async () => {
@@ -109,12 +114,13 @@ for (const [owner, source] of Object.entries({ "the SDK": database, Drizzle: db 
       );
       await assert.rejects(undone, TransactionRollbackError);
       await mail(tx, "kept");
+      await startSaga(tx, "saga");
       return tx;
     });
 
     await assert.rejects(async () => mail(ended, "late"), /ended|closed/);
     assert.throws(() => outgoing(db), /not a database or a pool/);
-    await assertOutcome([], ["kept"]);
+    await assertOutcome([], ["kept", "saga"]);
   });
 }
 
@@ -146,7 +152,7 @@ test("a transaction that the handler has ended or aborted commits nothing", asyn
   await assertOutcome([]);
 });
 
-test("a saga whose step has an invalid content is compensated", async () => {
+test("a saga whose step has an invalid content is compensated once its retries have run out", async () => {
   receiver.on(
     "gold.*",
     z.int(),
@@ -155,15 +161,49 @@ test("a saga whose step has an invalid content is compensated", async () => {
   const steps = [10, "ten"].map((content) => ({
     name: `pay-${content}`,
     target_service: "shop",
-    action: { message_type: "gold.charge", content },
+    action: { message_type: "gold.charge", content, max_retries: 1 },
     compensation: { message_type: "gold.refund", content },
   }));
 
-  assert.equal((await hub.waitForSaga(await hub.startSaga(steps))).status, "compensated");
+  const { status, cause } = await hub.waitForSaga(await hub.startSaga(steps));
+  assert.deepEqual({ status, cause }, { status: "compensated", cause: "failed" });
   await assertOutcome(["gold.charge 10", "gold.refund 10"]);
 });
 
+test("an attempt that fails in a query names the handler's line", async () => {
+  receiver.on(
+    "bug",
+    database.once(async (_, tx) => {
+      await tx.select({ missing: sql`missing` }).from(effects);
+    }),
+  );
+
+  const id = await hub.send("shop", "bug", null, { maxRetries: 0 });
+  const { attempts } = await hub.call("GET", `/messages/${id}?wait=25`);
+  assert.match(attempts[0].response, /Error at drizzle.test.mjs:\d+ on /);
+});
+
 if (isPostgres) {
+  const secondConnections = {
+    "read through db": () => db.select().from(effects),
+    "begin a second transaction": () => database.transaction((tx) => query("SELECT 1", tx), { within: null }),
+  };
+  for (const [action, work] of Object.entries(secondConnections)) {
+    test(`more handlers than the pool has connections can ${action}`, async () => {
+      const names = Array(2 * db.$client.options.max).fill("done");
+      const busy = new Receiver().on(
+        "t",
+        database.once(async ({ content }, tx) => {
+          await work();
+          await write(tx, content);
+        }),
+      );
+
+      await Promise.all(names.map((name) => deliver(busy, "t", name)));
+      await assertOutcome(names);
+    });
+  }
+
   test("a lost connection fails its transaction, and no other", async () => {
     let terminated;
     const result = database.transaction(async (tx) => {

@@ -7,7 +7,7 @@ import { after, test } from "node:test";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { drizzle as drizzleProxy } from "drizzle-orm/pg-proxy";
 import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
-import { Database, Hub, outgoing, PostgresDatabase, Receiver } from "message-hub";
+import { Database, Hub, outgoing, Participant, PostgresDatabase, Receiver } from "message-hub";
 import { DrizzleDatabase, WriteGuard } from "message-hub/drizzle";
 import { deliver } from "message-hub/testing";
 import pg from "pg";
@@ -57,6 +57,28 @@ test("an adapter of three members gives once, savepoints and outgoing", async ()
   await assert.rejects(run(1), /aborted/);
   assert.deepEqual([await run(2), await run(3)], [2, 2]);
   assert.deepEqual(await query("SELECT message::json -> 'content' FROM hub_outgoing"), [2]);
+});
+
+test("handlers and participants of two databases leave one connection of their shared pool free", async (t) => {
+  const pool = new pg.Pool({ connectionString: url, max: 2, connectionTimeoutMillis: 30_000 });
+  t.after(() => pool.end());
+  const read = async () => (await pool.query("SELECT 7 AS n")).rows[0].n;
+  const receiver = new Receiver().on("t", (await PostgresDatabase.open(pool)).once(read));
+  const participant = new Participant(await PostgresDatabase.open(pool), {
+    prepare: read,
+    commit: read,
+    abort: read,
+  });
+  const call = {
+    phase: "prepare",
+    branch: { transactionId: "t", id: "b" },
+    epoch: 1,
+    deadline: new Date().toISOString(),
+  };
+
+  const [reply, vote] = await Promise.all([deliver(receiver, "t"), participant.answer(call)]);
+  assert.equal(reply, 7);
+  assert.deepEqual(await vote.json(), { state: "prepared" });
 });
 
 test("a role needs no right to create hub_outgoing, and only INSERT to send", async (t) => {

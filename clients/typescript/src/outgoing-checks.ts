@@ -1,0 +1,176 @@
+/**
+ * Refuses a row of the outbox table that no hub accepts. The relay would learn that only after the commit.
+ *
+ * Limits that depend on the hub's settings, or on what is registered, are left to the hub.
+ */
+
+import { stringify } from "./json.js";
+import type { MessageOptions } from "./message.js";
+import type { SagaOptions } from "./sagas.js";
+import type { Schemas } from "./schema.js";
+
+/** Throws unless the JSON value is valid. */
+type Check = (value: unknown, path: string) => void;
+
+const NAME = /^[a-z0-9][a-z0-9._-]{0,99}$/;
+const YEAR_SECONDS = 31_536_000;
+const MAX_STEPS = 20;
+const MAX_SAGA_BYTES = 64 << 10;
+const EXCLUSIVE = [
+  ["orderingKey", "delaySeconds"],
+  ["orderingKey", "deliverAt"],
+  ["delaySeconds", "deliverAt"],
+  ["ttlSeconds", "expiresAt"],
+] as const;
+
+const name = rule(`match ${NAME.source}`, (value) => typeof value === "string" && NAME.test(value));
+const json = rule(
+  "be a JSON value, such as null",
+  (value) => !["undefined", "function", "symbol"].includes(typeof value),
+);
+const boolean = rule("be true or false", (value) => typeof value === "boolean");
+const time = rule(
+  "be a Date, or a time such as 2026-11-23T08:55:00Z",
+  (value) => typeof value === "string" && /\d[T ]\d/i.test(value),
+);
+const object = rule(
+  "be an object",
+  (value) => typeof value === "object" && value !== null && !Array.isArray(value),
+);
+const messageType = printableText(100);
+const idempotencyKey = text(255);
+const priority = integer(0, 9);
+const maxRetries = integer(0, 100);
+
+const messageOptions = fields({}, {
+  idempotencyKey,
+  orderingKey: printableText(128),
+  metadata,
+  priority,
+  delaySeconds: integer(0, YEAR_SECONDS),
+  deliverAt: time,
+  ttlSeconds: integer(1, 10 * YEAR_SECONDS),
+  expiresAt: time,
+  maxRetries,
+  keepReply: boolean,
+} satisfies Record<keyof MessageOptions, Check>);
+
+const sagaOptions = fields({}, {
+  idempotencyKey,
+  timeoutSeconds: integer(1, 604_800),
+  onEnd: fields({ message_type: messageType }, { context: json }),
+} satisfies Record<keyof SagaOptions, Check>);
+
+const stepMessage = fields(
+  { message_type: messageType, content: json },
+  { metadata, priority, max_retries: maxRetries },
+);
+const step = fields(
+  { name, target_service: name, action: stepMessage },
+  { compensation: stepMessage, pivot: boolean },
+);
+
+export function checkMessage(
+  destination: string,
+  type: string,
+  content: unknown,
+  options: MessageOptions,
+): void {
+  const sent = asSent({ destination, type, options });
+  name(sent.destination, "the service or topic");
+  messageType(sent.type, "the type");
+  json(content, "the content");
+  messageOptions(sent.options, "options");
+
+  const conflict = EXCLUSIVE.find((pair) => pair.every((option) => isSet(sent.options[option])));
+  if (conflict) throw new TypeError(`${conflict[0]} cannot be combined with ${conflict[1]}`);
+}
+
+export function checkSaga(saga: Schemas["SagaInput"], options: SagaOptions): void {
+  sagaOptions(asSent(options), "options");
+  checkSteps(asSent(saga).steps);
+  if (Buffer.byteLength(stringify(saga)) > MAX_SAGA_BYTES)
+    throw new TypeError("a saga must have at most 64 KiB");
+}
+
+function checkSteps(steps: Schemas["SagaStepInput"][]): void {
+  if (!Array.isArray(steps) || steps.length === 0 || steps.length > MAX_STEPS)
+    throw new TypeError(`steps must be an array of 1 to ${MAX_STEPS} steps`);
+
+  for (const [index, current] of steps.entries()) {
+    const path = `steps[${index}]`;
+    step(current, path);
+
+    const earlier = steps.slice(0, index);
+    if (earlier.some((other) => other.name === current.name))
+      throw new TypeError(`${path}.name is the name of an earlier step`);
+
+    const isAfterPivot = earlier.some(({ pivot }) => pivot);
+    if (isAfterPivot && current.pivot)
+      throw new TypeError(`${path} is a second pivot: a saga has at most one`);
+    if ((isAfterPivot || current.pivot) && current.compensation)
+      throw new TypeError(
+        `${path}.compensation would never be sent: the pivot and later steps are not undone`,
+      );
+  }
+}
+
+function metadata(value: unknown, path: string): void {
+  object(value, path);
+  for (const key of ["correlation_id", "reply_to"]) {
+    const label: unknown = Reflect.get(value as object, key);
+    if (isSet(label)) text(255)(label, `${path}.${key}`);
+  }
+}
+
+function fields(required: Record<string, Check>, optional: Record<string, Check>): Check {
+  const known = Object.keys({ ...required, ...optional });
+
+  return (value, path) => {
+    object(value, path);
+    const given = value as Record<string, unknown>;
+    const unknown = Object.keys(given).find((key) => !known.includes(key));
+    if (unknown) throw new TypeError(`unknown option: ${unknown}; ${path} can have ${known.join(", ")}`);
+
+    for (const [key, check] of Object.entries(required)) check(given[key], `${path}.${key}`);
+    for (const [key, check] of Object.entries(optional)) {
+      if (isSet(given[key])) check(given[key], `${path}.${key}`);
+    }
+  };
+}
+
+function text(maxChars: number): Check {
+  return rule(
+    `be a string of 1 to ${maxChars} characters`,
+    (value) => typeof value === "string" && value !== "" && [...value].length <= maxChars,
+  );
+}
+
+function printableText(maxChars: number): Check {
+  return (value, path) => {
+    text(maxChars)(value, path);
+    if (/\p{Control}/u.test(value as string)) throw new TypeError(`${path} must have no control characters`);
+  };
+}
+
+function integer(min: number, max: number): Check {
+  return rule(
+    `be a whole number from ${min} to ${max}`,
+    (value) => typeof value === "number" && Number.isInteger(value) && value >= min && value <= max,
+  );
+}
+
+function rule(requirement: string, isValid: (value: unknown) => boolean): Check {
+  return (value, path) => {
+    if (!isValid(value)) throw new TypeError(`${path} must ${requirement}`);
+  };
+}
+
+/** The hub sees no `undefined`, and the result of each `toJSON`. */
+function asSent<T extends object>(value: T): T {
+  return JSON.parse(stringify(value)) as T;
+}
+
+function isSet(value: unknown): boolean {
+  return value !== undefined && value !== null;
+}
