@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from support import ended, service, until
+from support import SECRET, ended, program, service, unique_name, until
 
 pytestmark = pytest.mark.parametrize("variant", ["python:pull", "python:pull-async", "node:pull"])
 
@@ -84,3 +84,16 @@ def test_a_handler_learns_that_its_lease_is_lost(server, hub, variant, tmp_path)
         hub.call("POST", f"/messages/{sent}/nack", {"attempt": 1, "reject": True})
         consumer.expect("left never")
         consumer.expect("is not done: the lease is lost")
+
+
+def test_the_start_of_a_consumer_ends_the_backoff_of_a_failed_message(server, variant, tmp_path):
+    hub = server.client(unique_name())
+    hub.register(delivery={"mode": "pull"}, retry={"base_ms": 3_600_000, "cap_ms": 3_600_000})
+    sent = hub.send(hub.service, "echo", None)
+    hub.call("POST", f"/services/{hub.service}/receive", {"wait_seconds": 20})
+    hub.call("POST", f"/messages/{sent}/nack", {"attempt": 1})
+    assert hub.call("GET", f"/messages/{sent}")["status"] == "retrying"
+
+    # Not `service`, whose registration could end the backoff, too.
+    with program("service", variant, tmp_path, SERVICE=hub.service, SECRETS=SECRET, LEASE="60", **server.env):
+        assert ended(hub, sent)["status"] == "delivered"

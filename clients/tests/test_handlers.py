@@ -1,6 +1,8 @@
 """What a handler gets, and what its result does: for each way to receive."""
 
 import json
+import re
+import socket
 from datetime import datetime
 
 import pytest
@@ -82,6 +84,17 @@ def test_a_failed_message_is_retried_and_a_bug_stays_out_of_its_attempts(hub, ta
         message = hub.call("GET", f"/messages/{sent}?wait=25")
         assert message["reply"]["body"] == 2
         assert "password" not in str(message)
+
+
+def test_a_failed_attempt_names_the_code_line_and_the_host(hub, target):
+    [attempt] = ended(hub, hub.send(target, "fail-once", "bug", max_retries=0))["attempts"]
+    assert re.search(rf" at service\.(py|mjs):\d+ on {re.escape(socket.gethostname())}", attempt["response"])
+
+
+def test_a_step_without_a_handler_is_not_a_rejection(hub, target):
+    action = {"message_type": "unknown", "content": None, "max_retries": 0}
+    pivot = {"name": "ship", "target_service": target, "pivot": True, "action": action}
+    assert hub.wait_for_saga(hub.start_saga([pivot]), timeout=120)["status"] == "stuck"
 
 
 def test_a_handler_sees_its_saga_step_and_the_earlier_replies(hub, target):

@@ -91,3 +91,4 @@ def test_a_request_makes_one_trace_through_outbox_topic_pull_and_push(collector,
 
     assert path[-1].status.code == Status.STATUS_CODE_ERROR
     assert attributes(path[-1]).items() >= {"messaging.system": "message_hub", "error.type": "Reject"}.items()
+    assert all(attributes(span)["hub.message_type"] for span in own if span.kind != Span.SPAN_KIND_INTERNAL)

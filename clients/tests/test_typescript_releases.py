@@ -1,0 +1,44 @@
+"""Messages that a TypeScript service cannot read, with this hub and with that of the last release."""
+
+import os
+
+import pytest
+
+from message_hub.testing import HubServer
+from support import ended, service, until
+
+pytestmark = pytest.mark.parametrize("variant", ["node:express", "node:pull"])
+
+
+@pytest.fixture(scope="module")
+def released_server():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MESSAGE_HUB_BIN", os.environ["MESSAGE_HUB_RELEASED"])
+        server = HubServer()
+    with server:
+        yield server
+
+
+@pytest.mark.parametrize("version", ["server", "released_server"])
+def test_an_unreadable_pivot_is_retried_and_logged_without_values(request, version, variant, tmp_path):
+    server = request.getfixturevalue(version)
+    hub = server.client("tester")
+    with service(server, variant, tmp_path) as target:
+        for message_type in ("unknown", "typed"):
+            action = {"message_type": message_type, "content": "a private value", "max_retries": 1}
+            pivot = {"name": "ship", "target_service": target.name, "pivot": True, "action": action}
+            assert hub.wait_for_saga(hub.start_saga([pivot]), timeout=120)["status"] == "stuck"
+
+    assert target.output().count("no handler for the type unknown") == 2
+    assert target.output().count("'typed': the content is invalid") == 2
+    assert "a private value" not in target.output()
+
+
+def test_outside_a_saga_only_a_missing_handler_is_retried(server, hub, variant, tmp_path):
+    with service(server, variant, tmp_path) as target:
+        invalid = ended(hub, hub.send(target.name, "typed", "ten"))
+        assert invalid["reason"] == "rejected"
+        assert len(invalid["attempts"]) == 1
+
+        unknown = hub.send(target.name, "unknown", None)
+        until(lambda: hub.call("GET", f"/messages/{unknown}")["status"] == "retrying")
