@@ -9,7 +9,7 @@ from owner import owner_label
 from message_hub._commits import databases
 from message_hub._warnings import warn_once
 from message_hub.testing import HubServer
-from support import run, unique_name, until
+from support import create_database, run, unique_name, until
 
 
 @pytest.fixture(autouse=True)
@@ -83,8 +83,4 @@ def database_url(request, tmp_path):
     """An empty database, for clients that take no search path. The default is SQLite."""
     if getattr(request, "param", "sqlite") == "sqlite":
         return f"sqlite:///{tmp_path}/app.db"
-
-    name, postgres = unique_name(), request.getfixturevalue("postgres")
-    with psycopg.connect(postgres, autocommit=True) as connection:
-        connection.execute(f"CREATE DATABASE {name}")
-    return postgres.removesuffix("test") + name
+    return create_database(request.getfixturevalue("postgres"))

@@ -16,6 +16,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import httpx
+import psycopg
 
 ROOT = Path(__file__).parents[2]
 # .ci/clients has installed the built packages here.
@@ -48,6 +49,14 @@ def run(*command, **options):
     done = subprocess.run(command, capture_output=True, text=True, **options)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.strip()
+
+
+def create_database(postgres):
+    """The URL of a new database on the server of the fixture `postgres`."""
+    name = unique_name()
+    with psycopg.connect(postgres, autocommit=True) as connection:
+        connection.execute(f"CREATE DATABASE {name}")
+    return postgres.removesuffix("test") + name
 
 
 class Process(subprocess.Popen):

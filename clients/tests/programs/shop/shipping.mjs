@@ -1,0 +1,52 @@
+/**
+ * Ships parcels with Fastify.
+ *
+ * The release `express` handles a new type. The release `wrong-schema` requires a field that nobody sends.
+ */
+
+import { existsSync } from "node:fs";
+
+import Fastify from "fastify";
+import { Hub, PostgresDatabase, Receiver, Reject } from "message-hub";
+import pg from "pg";
+import { z } from "zod";
+
+const { MODE, POSTGRES, RELEASE, SECRET } = process.env;
+
+const Order = z.object({
+  id: z.int(),
+  item: z.string(),
+  ...(RELEASE === "wrong-schema" && { postcode: z.string() }),
+});
+
+const pool = new pg.Pool({ connectionString: POSTGRES, max: 4, allowExitOnIdle: true });
+const database = await PostgresDatabase.open(pool);
+const receiver = new Receiver({ secret: SECRET, database });
+
+const ship = database.once(async ({ content }, db) => {
+  if (content.item === "anvil") throw new Reject("out of stock");
+  const { rows } = await db.query("INSERT INTO parcels (order_id) VALUES ($1) RETURNING id", [content.id]);
+  return { parcel: rows[0].id };
+});
+
+receiver.on("parcel.ship", Order, ship);
+
+if (RELEASE === "express") {
+  receiver.on("parcel.express", Order, async (message) => {
+    const reply = await ship(message);
+
+    // With this file, the test can kill the process between its commit and its ack.
+    if (existsSync(`hang-${process.pid}`)) await new Promise(() => {});
+    return reply;
+  });
+}
+
+if (MODE === "pull") {
+  console.log("consuming");
+  await new Hub({ service: "shipping" }).consume(receiver, { leaseSeconds: 3 });
+} else {
+  const app = Fastify({ forceCloseConnections: true });
+  app.register(receiver.fastify(), { prefix: "/hub" });
+  process.once("SIGTERM", () => app.close());
+  console.log(`running on ${await app.listen({ host: "127.0.0.1", port: 0 })}`);
+}
