@@ -45,11 +45,18 @@ def assert_consistent(character, name, items):
     until(lambda: http.get(f"{CHARACTERS}/{character}/portrait").text.startswith("<svg"))
 
 
+def buy_larger_bag(character):
+    """Returns the order, once its saga has ended."""
+    order = http.post(f"{CHARACTERS}/{character}/larger-bag").raise_for_status().json()["order"]
+    url = f"http://127.0.0.1:9101/orders/{order}"
+    until(lambda: http.get(url).json()["status"] != "open")
+    return http.get(url).json()
+
+
 def assert_only_the_first_larger_bag_is_paid(character):
     gold = wallet(character).json()["gold"]
-    first, second = (http.post(f"{CHARACTERS}/{character}/larger-bag") for _ in range(2))
-    assert first.json()["status"] == "completed"
-    assert second.json() == {"detail": [{"reason": "there is no larger bag"}]}
+    assert buy_larger_bag(character) == {"status": "completed", "reason": None}
+    assert buy_larger_bag(character) == {"status": "compensated", "reason": "there is no larger bag"}
     assert (wallet(character).json()["gold"], bag(character).json()["free_slots"]) == (gold - 10, 2)
 
 

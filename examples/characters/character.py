@@ -14,6 +14,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 from message_hub import AsyncHub, Message, Receiver, ReplyError, ReplyTimeoutError, RolledBackError, outgoing
 from message_hub.fastapi import mount
 from message_hub.sqlalchemy import AsyncSQLAlchemyDatabase
+from message_hub.types import SagaEnd, SagaStepInput
 
 PRICES = {"rope": 5, "sword": 60}
 
@@ -35,6 +36,15 @@ class Character(Base):
     name: Mapped[str]
     sheet: Mapped[dict[str, int]] = mapped_column(JSON)
     portrait: Mapped[str | None]
+
+
+class Order(Base):
+    __tablename__ = "orders"
+
+    id: Mapped[int] = mapped_column(primary_key=True)
+    character: Mapped[int]
+    status: Mapped[str] = mapped_column(default="open")
+    reason: Mapped[str | None]
 
 
 class Name(BaseModel):
@@ -120,32 +130,51 @@ async def buy(id: int, purchase: Purchase) -> dict[str, str]:
     return {"bought": purchase.item}
 
 
-@app.post("/characters/{id}/larger-bag")
-async def buy_larger_bag(id: int, response: Response) -> dict[str, str]:
+@app.post("/characters/{id}/larger-bag", status_code=202)
+async def buy_larger_bag(id: int) -> dict[str, int]:
     # A saga: the wallet pays at once, and gets its gold back if the inventory refuses.
-    order = {"id": id, "price": 10}
-    saga_id = await hub.start_saga(
-        [
-            {
-                "name": "pay",
-                "target_service": "wallet",
-                "action": {"message_type": "gold.charge", "content": order},
-                "compensation": {"message_type": "gold.refund", "content": order},
-            },
-            {
-                "name": "enlarge",
-                "target_service": "inventory",
-                "action": {"message_type": "bag.enlarge", "content": order},
-                "pivot": True,
-            },
-        ]
-    )
-    saga = await hub.wait_for_saga(saga_id, timeout=60)
-    if saga["status"] == "compensated":
-        raise HTTPException(409, [step["reply"] for step in saga["steps"] if step["status"] == "rejected"])
-    if saga["status"] != "completed":
-        response.status_code = 202
-    return {"saga": saga_id, "status": saga["status"]}
+    content = {"id": id, "price": 10}
+    steps: list[SagaStepInput] = [
+        {
+            "name": "pay",
+            "target_service": "wallet",
+            "action": {"message_type": "gold.charge", "content": content},
+            "compensation": {"message_type": "gold.refund", "content": content},
+        },
+        {
+            "name": "enlarge",
+            "target_service": "inventory",
+            "action": {"message_type": "bag.enlarge", "content": content},
+            "pivot": True,
+        },
+    ]
+
+    # It starts if, and only if, the order is committed. `close_order` learns how it has ended.
+    async with sessions.begin() as session:
+        order = Order(character=id)
+        session.add(order)
+        await session.flush()
+
+        outgoing(session).start_saga(steps, on_end={"message_type": "order.ended", "context": order.id})
+        return {"order": order.id}
+
+
+@receiver.on("order.ended")
+@database.once
+async def close_order(message: Message[SagaEnd], session: AsyncSession) -> None:
+    end = message.content
+    order = await session.get_one(Order, end["context"])
+    order.status = end["status"]
+    order.reason = end["rejection"]["reason"] if end["rejection"] else end["cause"]
+
+
+@app.get("/orders/{id}")
+async def show_order(id: int) -> dict[str, str | None]:
+    async with sessions() as session:
+        order = await session.get(Order, id)
+    if order is None:
+        raise HTTPException(404)
+    return {"status": order.status, "reason": order.reason}
 
 
 @app.get("/characters/{id}/portrait")
