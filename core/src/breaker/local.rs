@@ -59,8 +59,8 @@ pub struct CallContext {
     pub is_timeout: bool,
     /// Other nodes deliver, too, so the target may have had successes that this node has not seen.
     pub has_peers: bool,
-    /// The highest latency of recent successes. A trial may need as long.
-    pub peak_latency: Duration,
+    /// How long a trial, or the call of another node, may need to succeed.
+    pub time_to_success: Duration,
 }
 
 /// A delivery that was let through. End it with [`LocalBreaker::finish`], or with [`LocalBreaker::cancel`] if nothing was sent or
@@ -362,7 +362,7 @@ impl LocalBreaker {
         let has_worked =
             self.last_success().is_some_and(|success| now.since(success) <= config.window() + call.took);
         let for_bad_messages =
-            (has_worked || context.has_peers).then(|| now.plus(CONFIRM_PERIOD.max(context.peak_latency)));
+            (has_worked || context.has_peers).then(|| now.plus(CONFIRM_PERIOD.max(context.time_to_success)));
         let until = self.streak.may_be_overload_until().or(for_bad_messages);
 
         let is_by_streak = self.unhealthy.is_some_and(|unhealthy| unhealthy.cause == Cause::Consecutive);

@@ -7,8 +7,11 @@ use super::round::{Measurement, Round};
 use super::{Bounds, LoadSignal};
 use crate::time::Timestamp;
 
-/// The first limit of a service, for all nodes together.
-const INITIAL_LIMIT: u16 = 10;
+/// The first limit of a service, for all nodes together. A single worker that needs nearly half the timeout for a call works
+/// these off before its silence would open the breaker.
+const INITIAL_LIMIT: u16 = 4;
+/// Up to this many calls, and up to half the limit, are taken to form no queue.
+const QUIET_LOAD: f64 = 9.0;
 /// In each round of a drain, the limit falls to this part of itself.
 const DRAIN_GAIN: f64 = 0.4;
 /// A drain continues while this part of the throughput remains.
@@ -126,6 +129,12 @@ impl Limiter {
     #[must_use]
     pub const fn peak_latency(&self) -> Option<Duration> {
         self.peak_latency
+    }
+
+    /// The timeout of a call.
+    #[must_use]
+    pub const fn timeout(&self) -> Duration {
+        self.bounds.timeout
     }
 
     /// Applies the service's current settings, and what is due by `now`. Call this before you read the limit.
@@ -279,7 +288,7 @@ impl Limiter {
 
     /// Whether so few calls are in flight that their latency is the service's own.
     fn is_quiet(&self, load: u16) -> bool {
-        f64::from(load) < (self.limit / 2.0).min(INITIAL_LIMIT.into())
+        f64::from(load) <= (self.limit / 2.0).min(QUIET_LOAD)
     }
 
     fn end_quiet_round(&mut self, measured: Measurement) {

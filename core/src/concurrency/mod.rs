@@ -13,12 +13,14 @@
 //! the error of its sample. The simulation in `tests/program/concurrency` shows the effect of a change to any constant.
 
 mod baseline;
+mod handler_time;
 mod limiter;
 mod round;
 mod shares;
 
 use std::time::Duration;
 
+pub use handler_time::HandlerTime;
 pub use limiter::{Limiter, Ticket};
 use serde::{Deserialize, Serialize};
 pub use shares::Shares;

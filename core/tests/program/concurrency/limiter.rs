@@ -42,27 +42,27 @@ fn a_quiet_time_with_errors_changes_neither_the_limit_nor_the_next_slow_start() 
         (0..50).for_each(|_| node.call(1, LoadSignal::Completed(Duration::from_millis(1))));
     }
     node.call(2, LoadSignal::Completed(Duration::from_millis(1)));
-    assert_eq!(node.limiter.limit(), 10);
+    assert_eq!(node.limiter.limit(), 4);
 
     node.fill(5);
-    assert_eq!(node.limiter.limit(), 320);
+    assert_eq!(node.limiter.limit(), 128);
 }
 
 #[test]
 fn a_limit_that_was_not_needed_for_minutes_begins_again() {
     let mut node = Node::new();
     node.fill(6);
-    assert_eq!(node.limiter.limit(), 640);
+    assert_eq!(node.limiter.limit(), 256);
 
     (0..120).for_each(|_| node.call(1, LoadSignal::Completed(SECOND)));
-    assert_eq!(node.limiter.limit(), 10);
+    assert_eq!(node.limiter.limit(), 4);
 }
 
 #[test]
 fn after_timeouts_the_limit_soon_returns_to_half_of_what_it_was_also_with_slow_handlers() {
     let mut node = Node::new();
-    node.fill(4);
-    node.call(160, LoadSignal::TimedOut);
+    node.fill(5);
+    node.call(128, LoadSignal::TimedOut);
     assert_eq!(node.limiter.limit(), 1);
 
     for _ in 0..6 {

@@ -146,7 +146,7 @@ fn handlers_that_become_slower_are_not_taken_for_a_queue() {
 #[test]
 fn slow_start_doubles_the_limit_with_each_latency() {
     let mut simulation = start(Service::new(20_000, 2 * SECOND), 1);
-    simulation.run(22 * SECOND);
+    simulation.run(26 * SECOND);
     assert_eq!(simulation.limit(), 10_000);
 }
 

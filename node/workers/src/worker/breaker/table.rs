@@ -10,7 +10,7 @@ use hub_core::breaker::{
     CallContext, CallPermit, CallSample, Config, Gate, LocalBreaker, NextReport, Phase, ProbeOutcome, Record,
     Refused, Report,
 };
-use hub_core::concurrency::{Bounds, Limiter, LoadSignal};
+use hub_core::concurrency::{Bounds, HandlerTime, Limiter, LoadSignal};
 use hub_core::control::{Formats, State};
 use hub_core::delivery::{Evidence, RetryBudget};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
@@ -31,8 +31,6 @@ use crate::worker::Registry;
 const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of reports in one command.
 const MAX_REPORTS: usize = 1_000;
-/// A target that is quicker than this soon has a free worker, so the calls of other nodes do not explain its 503s.
-const QUICK_LATENCY: Duration = Duration::from_millis(100);
 /// However quick a target is, its calls count as stalled only after this time.
 const MIN_STALL_TIME: Duration = Duration::from_secs(1);
 
@@ -100,8 +98,7 @@ pub(super) struct Target {
     epoch: u64,
     resumed_epoch: u64,
     pub(super) limiter: Limiter,
-    /// Whether its last success took less than [`QUICK_LATENCY`].
-    is_quick: bool,
+    handler_time: HandlerTime,
     budget: RetryBudget,
     in_flight: u32,
     /// When this node's verdict changed, until the breaker is open.
@@ -130,7 +127,7 @@ impl Target {
             epoch: 0,
             resumed_epoch: 0,
             limiter,
-            is_quick: false,
+            handler_time: HandlerTime::default(),
             budget,
             in_flight: 0,
             vote_changed_at: None,
@@ -140,15 +137,27 @@ impl Target {
     /// What a call proves for the breaker. A 503 proves no outage if earlier calls, or those of other nodes, may occupy all workers.
     fn weigh(
         &self,
-        evidence: Evidence,
+        call: &CallSample,
         permit: CallPermit,
         details: CallDetails,
         context: &TargetContext<'_>,
     ) -> Evidence {
         let is_shared = context.nodes > 1 && !matches!(permit, CallPermit::Probe { .. });
-        let may_be_full = details.awaits_earlier_call || (is_shared && !self.is_quick);
+        let may_be_full =
+            details.awaits_earlier_call || (is_shared && self.handler_time.can_explain_rejection(call.took));
 
-        if details.load == LoadSignal::Rejected && may_be_full { Evidence::Ambiguous } else { evidence }
+        if details.load == LoadSignal::Rejected && may_be_full { Evidence::Ambiguous } else { call.evidence }
+    }
+
+    /// How long it may take until a call succeeds, on any node, if the target is healthy in spite of this result.
+    fn time_to_success(&self, load: LoadSignal, context: &TargetContext<'_>) -> Duration {
+        let peak = self.limiter.peak_latency();
+        if load != LoadSignal::Rejected || context.nodes <= 1 {
+            return peak.unwrap_or_default();
+        }
+
+        // Other nodes may just have taken all workers. A node that has never had one knows only that their calls time out.
+        peak.map_or_else(|| self.limiter.timeout().min(context.config.window()), |peak| peak * 2)
     }
 
     /// Applies the current record and the service's current instances.
@@ -493,14 +502,14 @@ impl Shared {
             target.limiter.finish(ticket, load_signal, context.now);
         }
         if let LoadSignal::Completed(took) = details.load {
-            target.is_quick = took < QUICK_LATENCY;
+            target.handler_time.record(took);
         }
         // At the end of the call: thousands that begin together would overflow the budget before any of them needs it.
         if !in_flight.is_retry {
             target.budget.first_attempt(self.nanos());
         }
 
-        let evidence = target.weigh(call.evidence, in_flight.started.permit, details, &context);
+        let evidence = target.weigh(call, in_flight.started.permit, details, &context);
         // While another instance works, the service does not wait for the one that asked for a cooldown.
         let call = &CallSample {
             evidence,
@@ -511,7 +520,7 @@ impl Shared {
             has_healthy_instance,
             awaits_earlier_call: details.awaits_earlier_call,
             is_timeout: details.load == LoadSignal::TimedOut,
-            peak_latency: target.limiter.peak_latency().unwrap_or_default(),
+            time_to_success: target.time_to_success(details.load, &context),
             has_peers: context.nodes > 1 && in_flight.limiter_ticket.is_some(),
         };
         let finished =

@@ -36,7 +36,7 @@ impl Harness {
         }
     }
 
-    fn would_open_breaker(&self) -> bool {
+    pub(super) fn would_open_breaker(&self) -> bool {
         let state = self.registry.borrow().clone();
         breaker::tests::has_report(&self.breakers, &state)
     }
@@ -69,13 +69,15 @@ async fn a_burst_for_four_workers_is_delivered_at_their_speed_and_each_message_o
 
 #[tokio::test(start_paused = true)]
 async fn timeouts_in_the_first_round_of_one_slow_worker_open_no_breaker() {
-    let target = always(work(1, SECOND * 19 / 10)).await;
-    let harness = Harness::with_shop(&target).await;
+    for time in [SECOND * 3, SECOND * 4, SECOND * 9 / 2] {
+        let target = always(work(1, time)).await;
+        let harness = Harness::with_shop(&target).await;
 
-    harness.burst(50);
+        harness.burst(50);
 
-    harness.deliver_within(140).await;
-    assert!(target.requests().len() >= 55, "fewer calls have timed out than open a breaker");
+        harness.deliver_within((time * 60).as_secs() as u32).await;
+        assert!((51..=56).contains(&target.requests().len()), "{time:?}: {} calls", target.requests().len());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,7 +139,7 @@ async fn claims_that_find_few_messages_do_not_raise_the_limit() {
     }
 
     assert_eq!(target.requests().len(), 100);
-    assert_eq!(harness.breakers.live(&shop).unwrap().limit, 10);
+    assert_eq!(harness.breakers.live(&shop).unwrap().limit, 4);
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,7 +45,11 @@ async fn a_backlog_is_delivered_in_batches_over_few_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_target_takes_its_share_of_slots_and_no_more() {
-    let slow = Target::start(|_| Action::WhenOpened).await;
+    // These successes raise the adaptive limit above the target's share.
+    const WARM_UP: usize = 20;
+    let work = Action::Work(Arc::new(tokio::sync::Semaphore::new(WARM_UP)), Duration::from_millis(100));
+    let slow =
+        Target::start(move |number| if number < WARM_UP { work.clone() } else { Action::WhenOpened }).await;
     let quick = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options { slots: 8, ..Options::default() }).await;
     let mut dead = service("slow", &[&slow.url]);
@@ -55,15 +59,15 @@ async fn a_slow_target_takes_its_share_of_slots_and_no_more() {
     for _ in 0..50 {
         harness.send(harness.message("slow"));
     }
-    slow.wait_for(6).await;
+    slow.wait_for(WARM_UP + 6).await;
     let sent: Vec<_> = (0..50).map(|_| harness.send(harness.message("quick"))).collect();
     for id in sent {
         harness.wait_status(id, Status::Delivered).await;
     }
-    assert_eq!(slow.requests().len(), 6, "three quarters of 8");
+    assert_eq!(slow.requests().len(), WARM_UP + 6, "three quarters of 8");
     harness.handle.resize(12, Options::default().max_bytes);
-    slow.wait_for(9).await;
-    assert_eq!(slow.requests().len(), 9, "three quarters of 12");
+    slow.wait_for(WARM_UP + 9).await;
+    assert_eq!(slow.requests().len(), WARM_UP + 9, "three quarters of 12");
     slow.open();
     harness.queue.wait("the rest", all(Status::Delivered, 100)).await;
     harness.finish().await;
