@@ -69,6 +69,11 @@ class ServiceSettings(TypedDict, total=False):
     version: str
 
 
+def header_key(key: object) -> str:
+    """An idempotency key as its header carries it, which allows only ASCII."""
+    return quote(str(key), safe=";/?:@&=+$,!*'()#")
+
+
 def new_key() -> str:
     """An idempotency key. It begins with the time, which keeps the hub's index of keys compact."""
     return f"{time.time_ns() // 1_000_000:012x}-{secrets.token_hex(10)}"

@@ -4,11 +4,10 @@ import logging
 import random
 import time
 from typing import Any
-from urllib.parse import quote
 
 import httpx
 
-from ._calls import Call
+from ._calls import Call, header_key
 from ._config import Config, TokenError
 from ._errors import (
     KEY_IN_PROGRESS,
@@ -65,7 +64,7 @@ class Failover:
     def request(self) -> httpx.Request:
         """The next attempt."""
         self._token_error = None
-        key = quote(str(self._call.key), safe=";/?:@&=+$,!*'()#")
+        key = header_key(self._call.key)
         headers = {**self._config.authorization(), "Idempotency-Key": key, "User-Agent": "message-hub-python"}
         if self._body is not None:
             headers["Content-Type"] = "application/json"

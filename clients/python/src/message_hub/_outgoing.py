@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from typing_extensions import Unpack
 
-from ._calls import MessageOptions, destination, saga
+from ._calls import MessageOptions, destination, header_key, saga
 from ._json import dumps, loads
 from ._outgoing_checks import check_message, check_saga
 from ._pruning import timestamp_before
@@ -70,7 +70,8 @@ class Outgoing:
         """Adds the start of a saga. It has no id before the commit: use `on_end` to learn how it ends."""
         row: dict[str, object] = {"saga": saga(steps, timeout_seconds, on_end)}
         if idempotency_key is not None:
-            row["idempotency_key"] = idempotency_key
+            # So that the key names the same saga as in `Hub.start_saga`.
+            row["idempotency_key"] = header_key(idempotency_key)
 
         text = dumps(row)
         check_saga(loads(text))
