@@ -47,8 +47,8 @@ class Outbox:
     def wait_for(self, *statuses):
         until(lambda: tuple(self.column("status")) == statuses)
 
-    def relay(self, env, *options):
-        command = ["message-hub", "relay", "--sender=shop", *options]
+    def relay(self, env, *options, program="message-hub"):
+        command = [program, "relay", "--sender=shop", *options]
         return Process(command, self.folder, os.environ | env | {"MESSAGE_HUB_RELAY_DATABASE": self.url})
 
 
@@ -383,3 +383,30 @@ def test_each_committed_row_arrives_once_and_in_order_while_all_are_killed(outbo
 
     assert all(names == sorted(names) for names in by_key.values())
     assert sorted(name for names in by_key.values() for name in names) == effects(outbox.db)
+
+
+@only_sqlite
+@pytest.mark.parametrize("obstacle", ["scope", "release"])
+def test_a_saga_waits_for_a_relay_that_can_start_it_and_a_repeat_starts_no_second(
+    server, outbox, target, obstacle
+):
+    action = {"message_type": "t", "content": "step"}
+    steps = [{"name": "pay", "target_service": target.service, "action": action}]
+    row = json.dumps({"saga": {"steps": steps}, "idempotency_key": target.service})
+    outbox.insert(row, message(target, "plain"))
+
+    if obstacle == "scope":
+        key = server.folder / "data/secret.key"
+        token = server.run("token", "--secret-key-file", key, "--service=shop", "--scope=messages:send")
+        unable = outbox.relay(server.env | {"MESSAGE_HUB_TOKEN": token})
+    else:
+        unable = outbox.relay(server.env, program=os.environ["MESSAGE_HUB_RELEASED"])
+    with unable:
+        outbox.wait_for("refused")
+    assert contents(target) == ["plain"]
+
+    outbox.insert(row)
+    with outbox.relay(server.env):
+        outbox.wait_for()
+    assert until(lambda: contents(target)) == ["step"]
+    assert len(target.call("GET", f"/sagas?idempotency_key={target.service}")["items"]) == 1

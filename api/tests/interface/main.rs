@@ -22,6 +22,7 @@ mod consumers;
 mod dead_letters;
 mod document;
 mod dry_runs;
+mod early_retries;
 mod erasure;
 mod fake_cache;
 mod fake_consumers;

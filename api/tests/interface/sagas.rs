@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
 use hub_core::error::code;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::Status;
@@ -224,4 +224,58 @@ async fn resolving_a_pivot_as_failed_changes_nothing_if_it_was_cancelled_unsent(
     harness.call(resolve(id, "done", "ship")).await.rejected(code::SAGA_CONFLICT);
     harness.call(resolve(id, "failed", "pay")).await.rejected(code::SAGA_CONFLICT);
     assert_eq!(saga(&harness, id), compensating);
+}
+
+async fn post_with_end(harness: &Harness, sender: &str, on_end: Value) -> TestResponse {
+    let mut body = definition();
+    body["on_end"] = on_end;
+    let token = token(sender, &[Scope::Transactions, Scope::MessagesSend]);
+    harness.call(Call::post(SAGAS).token(&token).json(&body)).await
+}
+
+#[tokio::test]
+async fn an_end_message_that_cannot_work_is_refused_at_the_start() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let too_deep = (0..200).fold(json!(1), |inner, _| json!([inner]));
+    for (sender, on_end, pointer) in [
+        ("unregistered", json!({"message_type": "t"}), "/on_end"),
+        ("stock", json!("t"), "/on_end"),
+        ("stock", json!({"message_type": ""}), "/on_end/message_type"),
+        ("stock", json!({"message_type": "t", "content": 1}), "/on_end/content"),
+        ("stock", json!({"message_type": "t", "context": too_deep}), "/on_end/context"),
+    ] {
+        assert_eq!(post_with_end(&harness, sender, on_end).await.expect(422).pointers(), [pointer]);
+    }
+}
+
+#[tokio::test]
+async fn an_erasure_waits_until_the_end_message_is_stored_and_then_includes_it() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let fakes = &harness.fakes;
+    let started = post_with_end(&harness, "stock", json!({"message_type": "t", "context": "secret"})).await;
+    let id = started.expect(202).json()["id"].as_str().unwrap().parse().unwrap();
+    advance(&harness, id, Outcome::Delivered).await;
+    advance(&harness, id, Outcome::Delivered).await;
+    let erase = async || {
+        harness.call(Call::delete(&format!("{SAGAS}/{id}/content")).admin()).await.expect(200).json()
+    };
+
+    let too_early = erase().await;
+    let end = saga(&harness, id).end_message(fakes.clock.now(), Duration::MAX).unwrap();
+    assert_eq!(too_early, json!({"erased": [], "skipped": [{"id": end.id, "status": "pending"}]}));
+
+    fakes.store.accept(vec![end.clone()], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
+    set_status(&harness, end.id, Status::Delivered);
+    assert_eq!(erase().await["erased"][2], json!(end.id));
+    assert!(!format!("{:?}", saga(&harness, id)).contains("secret"));
+}
+
+#[tokio::test]
+async fn an_end_message_is_refused_until_the_upgrade_is_finished() {
+    let harness = Harness::new();
+    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::V0_4));
+
+    let refusal = post_with_end(&harness, "stock", json!({"message_type": "t"})).await;
+
+    assert!(refusal.expect(422).text().contains("upgrade --finish"));
 }

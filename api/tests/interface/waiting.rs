@@ -137,7 +137,10 @@ async fn for_a_pause_that_its_target_asked_for_before_it_began_to_pull() {
 
     let found = waiting(&rig, "", &json!({"target_service": "printer"})).await;
 
-    assert_eq!((&found["reason"], found.get("action")), (&json!("retry_after"), Some(&json!("message-hub services retry printer"))));
+    assert_eq!(
+        (&found["reason"], found.get("action")),
+        (&json!("retry_after"), Some(&json!("message-hub services retry printer")))
+    );
 }
 
 #[tokio::test]

@@ -20,11 +20,15 @@ struct Dev {
 
 impl Dev {
     fn start(data: &Path, arguments: &[&str]) -> anyhow::Result<Self> {
+        Self::with_home(data, &[&["--data", &data.to_string_lossy()], arguments].concat())
+    }
+
+    fn with_home(home: &Path, arguments: &[&str]) -> anyhow::Result<Self> {
         let mut child = Command::new(env!("CARGO_BIN_EXE_message-hub"))
-            .args(["dev", "--nodes", "1", "--port", "0", "--data"])
-            .arg(data)
+            .args(["dev", "--nodes", "1", "--port", "0"])
             .args(arguments)
             .env_clear()
+            .env("HOME", home)
             .env("MESSAGE_HUB_LIMITS__CALLER_PER_SECOND", "3")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -101,4 +105,24 @@ fn the_service_of_the_demo_rests_while_no_demo_runs() -> anyhow::Result<()> {
     let dev = Dev::start(folder.path(), &[])?;
     dev.until_paused(false)?;
     dev.stop().map(drop)
+}
+
+#[test]
+fn a_token_stays_valid_after_a_restart_and_is_needed_on_another_address() -> anyhow::Result<()> {
+    let home = tempfile::tempdir()?;
+    let first = Dev::with_home(home.path(), &["--no-demo"])?;
+    let token = first.token.clone();
+    first.stop()?;
+
+    let mut second = Dev::with_home(home.path(), &["--no-demo", "--listen", "0.0.0.0"])?;
+    second.url = second.url.replace("127.0.0.1", "127.0.0.2");
+    second.token = token;
+    let with_old_token = second.run("services list");
+    second.token.clear();
+    let without_token = second.run("services list");
+    second.stop()?;
+
+    with_old_token?;
+    ensure!(without_token.is_err_and(|error| error.to_string().contains("token")));
+    Ok(())
 }

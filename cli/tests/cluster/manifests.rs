@@ -112,6 +112,10 @@ async fn pruning_needs_a_yes_and_an_empty_backlog() -> anyhow::Result<()> {
     let user = User { home: folder.path(), url: &node.url };
     user.succeed("apply -f hub.yaml").await?;
     fs::write(folder.path().join("hub.yaml"), "label: shop\ntopics: [other]")?;
+    let unpruned =
+        user.command("apply -f hub.yaml --dry-run").env("MESSAGE_HUB_URL", user.url).output().await?;
+    assert!(String::from_utf8(unpruned.stderr)?.contains("the service mail is no longer in the file"));
+
     let before = user.succeed("export").await?;
     assert_eq!(user.run("apply -f hub.yaml --prune").await?.0, Some(2));
     let sent = user.succeed("messages send --sender shop --target mail --type t --content 1").await?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::Outcome::{Delivered, Failed, NotSent, Rejected};
@@ -372,4 +373,62 @@ fn a_definition_that_cannot_work_is_refused_with_its_field() {
     ] {
         assert_eq!(definition.check().iter().map(|error| &error.pointer).collect::<Vec<_>>(), [pointer]);
     }
+}
+
+#[test]
+fn a_pivot_that_no_release_could_read_is_stuck_and_not_rejected() {
+    let policy = RetryPolicy { retry_on: vec![422], ..RetryPolicy::default() };
+    let mut record = record(DeadLetter, &policy, &[http(422)]);
+    record.attempts[0].error_class = Some(delivery::Unreadable::Type.error_class().into());
+
+    let end = Observation::new(&record, false);
+
+    assert_eq!(position_after(&after("cp", &[Delivered]), end, Formats::NEWEST), "pivot_unknown 1");
+}
+
+/// A saga with an end message. The reply to each message is its number.
+fn announcing(outcomes: &[Outcome]) -> Saga {
+    let on_end = Template::new("shop".parse().unwrap(), "shop".parse().unwrap(), "ended", "7");
+    let mut saga = after("cp", &[]);
+    Arc::make_mut(&mut saga.definition).on_end = Some(on_end);
+
+    for (number, outcome) in (1..).zip(outcomes) {
+        let report = Report { reply: Some(format!("{number}").into()), ..(*outcome).into() };
+        assert!(saga.advance(saga.current.message, report, START));
+    }
+    saga
+}
+
+fn end_content(saga: &Saga) -> Value {
+    serde_json::from_str(&saga.end_message(START, DAY).unwrap().content).unwrap()
+}
+
+#[test]
+fn the_end_message_of_a_completed_saga_has_all_replies() {
+    let saga = announcing(&[Delivered, Delivered]);
+
+    let expected = json!({
+        "saga_id": saga.id, "status": "completed", "cause": null, "failed_step": null, "rejection": null,
+        "replies": {"s0": 1, "s1": 2}, "context": 7,
+    });
+    assert_eq!(end_content(&saga), expected);
+}
+
+#[test]
+fn the_end_message_of_a_compensated_saga_names_the_step_and_its_rejection() {
+    let saga = announcing(&[Delivered, Rejected, Delivered]);
+
+    let expected = json!({
+        "saga_id": saga.id, "status": "compensated", "cause": "rejected", "failed_step": "s1", "rejection": 2,
+        "replies": {"s0": 1}, "context": 7,
+    });
+    assert_eq!(end_content(&saga), expected);
+}
+
+#[test]
+fn a_stuck_saga_has_no_end_message_yet_and_still_needs_its_sender() {
+    let saga = announcing(&[Delivered, Failed]);
+
+    assert_eq!(saga.end_message_id(), None);
+    assert!(saga.needs(&"shop".parse().unwrap()));
 }

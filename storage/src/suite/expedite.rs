@@ -31,6 +31,17 @@ impl Harness {
         // So that it gets an id of its own.
         self.advance(Duration::from_millis(5)).await?;
         let id = self.send_one(target).await?;
+        self.fail_next(target, AttemptOutcome::Failed, error_class).await?;
+        Ok(id)
+    }
+
+    /// Lets the attempt of a due message end like this, with a retry in an hour.
+    async fn fail_next(
+        &self,
+        target: &str,
+        outcome: AttemptOutcome,
+        error_class: Option<&str>,
+    ) -> CaseResult {
         let claimed = self.claim_one(target).await?;
         let attempt = Attempt {
             number: claimed.claim.attempt,
@@ -38,7 +49,7 @@ impl Harness {
             instance: None,
             started_at: self.now(),
             duration_ms: 1,
-            outcome: AttemptOutcome::Failed,
+            outcome,
             http_status: Some(503),
             error_class: error_class.map(Into::into),
             response: None,
@@ -52,7 +63,7 @@ impl Harness {
             urgent: false,
         };
         ensure!(self.settle_raw(settlement).await?, "a retry");
-        Ok(id)
+        Ok(())
     }
 }
 
@@ -104,5 +115,24 @@ pub(super) async fn does_a_part_at_a_time(harness: &Harness) -> CaseResult {
     }
     ensure_eq!(counts, [2, 1, 0], "made due by each call");
     ensure_eq!(harness.claim("target", 10).await?.len(), 3, "claimed");
+    Ok(())
+}
+
+pub(super) async fn a_starting_consumer_gets_only_nacked_messages_and_only_so_often(
+    harness: &Harness,
+) -> CaseResult {
+    harness.send_one("target").await?;
+    harness.fail_next("target", AttemptOutcome::NoAnswer, None).await?;
+    harness.fail_for_an_hour("target", Some(Attempt::RETRY_AFTER)).await?;
+    harness.fail_for_an_hour("target", None).await?;
+
+    for start in 0..RetryScope::MAX_FREE_ATTEMPTS {
+        let count = harness.expedite_retries("target", RetryScope::Nacked, 10).await?;
+        ensure!(count == 1, "start {start} made {count} due");
+        harness.fail_next("target", AttemptOutcome::Failed, None).await?;
+    }
+
+    ensure_eq!(harness.expedite_retries("target", RetryScope::Nacked, 10).await?, 0, "one more start");
+    ensure_eq!(harness.expedite_retries("target", RetryScope::All, 10).await?, 3, "a person's request");
     Ok(())
 }

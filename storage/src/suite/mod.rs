@@ -210,6 +210,7 @@ pub fn cases() -> Vec<Case> {
         operator::discards_a_dead_letter,
         expedite::makes_planned_retries_due,
         expedite::leaves_times_that_others_have_set,
+        expedite::a_starting_consumer_gets_only_nacked_messages_and_only_so_often,
         expedite::does_a_part_at_a_time,
         probe::a_probe_is_the_newest_due_message_that_has_not_failed,
         probe::a_message_that_was_a_probe_is_not_claimed_again,

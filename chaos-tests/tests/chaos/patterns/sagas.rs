@@ -1,5 +1,5 @@
 //! Money moves between banks in sagas, and a schedule fires every second, while leaders die. The sum stays the same, no saga stays
-//! open, and each second has exactly one message.
+//! open, each announces its end under one id, and each second has exactly one message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,6 +27,8 @@ struct Records {
     banks: Banks,
     /// The status of each saga that has ended.
     outcomes: HashMap<String, String>,
+    /// The ids of the end messages, by saga and status.
+    ends: HashMap<(String, String), BTreeSet<String>>,
     /// The ids of the schedule's messages, by the second for which it fired.
     ticks: BTreeMap<i64, BTreeSet<String>>,
 }
@@ -108,6 +110,7 @@ async fn run(
         let clients =
             (0..sizes::current().senders).map(|client| send_transfers(&api, &records, client, &stop));
         tokio::try_join!(try_join_all(clients), faults)?;
+        verify_ends(&records).await?;
         verify_ticks(&api, &records, second(&created["next_runs"][0])?).await
     };
     let shared = Arc::clone(&records);
@@ -132,6 +135,15 @@ async fn respond(
             records.ticks.entry(second(time)?).or_default().insert(message["id"].to_string());
             200
         }
+        None if message["message_type"] == "ended" => {
+            let field = |name| message["content"][name].as_str().unwrap_or_default().to_owned();
+            records
+                .ends
+                .entry((field("saga_id"), field("status")))
+                .or_default()
+                .insert(message["id"].to_string());
+            200
+        }
         None => records.banks.book(serde_json::from_value(message)?),
     };
     Ok(Response::builder().status(status).body(String::new())?)
@@ -149,9 +161,12 @@ async fn send_transfers(
 ) -> anyhow::Result<()> {
     for number in (client..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         let key = format!("{client}-{number}");
+        let mut saga = transfer(number);
+        saga["sender_service"] = json!("bank-0");
+        saga["on_end"] = json!({ "message_type": "ended" });
+
         let ended = wait::until("the saga ends", DELIVERY_TIMEOUT, async || {
-            let response =
-                api.call_with_key(Method::POST, "/sagas?wait=5", Some(&key), Some(&transfer(number))).await?;
+            let response = api.call_with_key(Method::POST, "/sagas?wait=5", Some(&key), Some(&saga)).await?;
             anyhow::ensure!(response.status == 200, "{response:?}");
             Ok(Some(response))
         })
@@ -160,6 +175,18 @@ async fn send_transfers(
         tokio::time::sleep(sizes::current().pace).await;
     }
     Ok(())
+}
+
+async fn verify_ends(records: &Mutex<Records>) -> anyhow::Result<()> {
+    wait::until("each saga has announced its end under one id", DELIVERY_TIMEOUT, async || {
+        let records = records.lock();
+        for outcome in records.outcomes.clone() {
+            let ids = records.ends.get(&outcome);
+            anyhow::ensure!(ids.is_some_and(|ids| ids.len() == 1), "{outcome:?}: {ids:?}");
+        }
+        Ok(Some(()))
+    })
+    .await
 }
 
 /// Waits until further sagas have ended.

@@ -30,6 +30,7 @@ use hub_core::control::{
 };
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::{InstanceId, NodeId, RequestId, ServiceName};
+use hub_core::port::RetryScope;
 use hub_core::port::{Entry, MemoryMachine as _, Submitted};
 use hub_core::registry::{
     BodyFormat, CheckKind, DeliverySettings, Health, HealthCheck, Instance, KeyFormat, KeyOrdering, Secret,
@@ -499,7 +500,11 @@ fn commands_of_every_release_are_read() {
         .chain(labels::commands())
         .chain(strict::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
-    let all = all.chain(access::commands()).chain([sagas::erasure()]);
+    let all = all.chain(access::commands()).chain([sagas::erasure(), sagas::start_with_end()]);
+    let all = all.chain([(
+        "expedite_retries",
+        Command::ExpediteRetries { service: name(), retries: RetryScope::All },
+    )]);
     for (name, expected) in
         all.chain(service_options::commands()).chain(service_options::guarded()).chain(jobs::commands())
     {

@@ -68,9 +68,22 @@ pub(super) fn erasure() -> (&'static str, Command) {
     ("saga_erase", Command::Saga(SagaCommand::Erase { id: saga().id, at: at(9) }))
 }
 
+/// Since version 0.5.
+fn saga_with_end() -> Saga {
+    let mut saga = saga();
+    Arc::make_mut(&mut saga.definition).on_end = Some(template());
+    saga
+}
+
+pub(super) fn start_with_end() -> (&'static str, Command) {
+    let Saga { id, definition, .. } = saga_with_end();
+    ("saga_start_with_end", Command::Saga(SagaCommand::Start { id, definition }))
+}
+
 pub(super) fn replies() -> Vec<(&'static str, Reply)> {
     vec![
         ("reply_saga", Reply::Saga(Arc::new(saga()))),
+        ("reply_saga_with_end", Reply::Saga(Arc::new(saga_with_end()))),
         ("refused_saga_not_pivot", Reply::Refused(Refused::NotPivot.into())),
     ]
 }
@@ -111,4 +124,13 @@ fn an_erased_saga_is_read_from_the_archive() {
 
     let bytes = golden("archived_saga_erased", || ArchiveRow::for_saga(&erased).remove(0).record);
     assert_eq!(saga_from_bytes(bytes.to_vec()).unwrap(), erased);
+}
+
+#[test]
+fn snapshots_with_sagas_that_announce_their_end_are_read() {
+    let upgrade = Command::FinishUpgrade(hub_core::control::Formats::V0_5);
+
+    let machine = check_snapshot("snapshot_saga_with_end", [upgrade, start_with_end().1]);
+
+    assert_eq!(**machine.state().sagas.get(saga().id).unwrap(), saga_with_end());
 }

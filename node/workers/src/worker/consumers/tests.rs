@@ -251,3 +251,26 @@ async fn a_publication_waits_while_this_node_lags_and_is_a_dead_letter_once_a_se
     assert_eq!(harness.receive().await, None);
     assert_eq!(embedded.record(id).await.dead_reason.as_deref(), Some("no_target"));
 }
+
+#[tokio::test]
+async fn a_nacked_message_is_retried_before_it_expires_unless_the_consumer_names_a_longer_delay() {
+    for (delay, is_in_time) in [(None, true), (Some(Duration::from_secs(200)), false)] {
+        let harness = Harness::new().await;
+        let Harness { embedded, manager, .. } = &harness;
+        harness.register(|printer| (printer.retry.base_ms, printer.retry.cap_ms) = (u32::MAX, u32::MAX));
+        let expires_at = embedded.clock.now().plus(Duration::from_secs(100));
+        let mut message = embedded.message("printer");
+        message.expires_at = Some(expires_at);
+        let id = embedded.accept(message).await;
+        harness.receive().await.unwrap();
+        let summaries = embedded.store.statuses(&[id], Consistency::Stale, embedded.deadline()).await;
+        let summary = summaries.unwrap().remove(0).unwrap();
+
+        let lease = ConsumerLease::find(id, &summary, 1).unwrap();
+        let outcome =
+            manager.nack(lease, &summary, Nack { delay, ..Nack::default() }, embedded.deadline()).await;
+
+        let Ok(Some(SettleOutcome::RetryAt { at, .. })) = outcome else { panic!("{outcome:?}") };
+        assert_eq!(at < expires_at, is_in_time);
+    }
+}

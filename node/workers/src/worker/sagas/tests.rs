@@ -58,7 +58,7 @@ impl Fixture {
             key: Some(("key".into(), Fingerprint([1; 16]))),
             timeout_s: TIMEOUT.as_secs() as u32,
             steps: vec![step("a"), step("b")],
-            on_end: None,
+            on_end: Some(template("ended".to_owned())),
             traceparent: None,
         });
         let id = SagaId(message::derived_id(harness.ports.clock.now(), &[]).0);
@@ -282,4 +282,31 @@ async fn a_saga_is_forgotten_only_once_the_archive_has_it() {
         None,
         "a transaction's key"
     );
+}
+
+#[tokio::test]
+async fn the_end_message_outlives_a_leader_and_is_stored_once_before_the_saga_is_forgotten() {
+    let fixture = Fixture::start(DAY).await;
+    let embedded = &fixture.harness.embedded;
+    fixture.process("do a").await;
+    let last = fixture.receive("do b").await;
+
+    embedded
+        .log
+        .set_faults(|command| format!("{command:?}").contains("ended_saga: Some").then_some(Fault::Crash));
+    fixture.ack(&last, "").await;
+    embedded.log.crashed.notified().await;
+    let id = fixture.saga().end_message_id().unwrap();
+    assert_eq!(fixture.status(id).await, None);
+
+    embedded.log.set_faults(|_| None);
+    fixture.harness.elect();
+    fixture.process("ended").await;
+
+    // A third leader does not know that it was stored.
+    fixture.harness.elect();
+    embedded.clock.advance(RETENTION);
+    eventually(async || fixture.harness.state().sagas.ended().is_empty().then_some(())).await;
+    assert_eq!(fixture.status(id).await, Some(message::Status::Delivered));
+    assert_eq!(fixture.store().due_targets().await.unwrap(), []);
 }

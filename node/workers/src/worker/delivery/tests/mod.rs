@@ -15,6 +15,7 @@ mod responses;
 mod settling;
 mod stop;
 mod target;
+mod unreadable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -363,3 +363,21 @@ async fn a_publication_is_not_sent_to_a_service_that_has_the_name_of_its_topic()
     assert!(target.requests().is_empty());
     harness.finish().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_message_is_retried_before_it_expires_unless_the_target_asks_for_a_longer_delay() {
+    for (response, is_in_time) in
+        [(Action::Status(409), true), (Action::With(409, "retry-after", "200".to_owned()), false)]
+    {
+        let target = Target::start(move |_| response.clone()).await;
+        let harness = Harness::start(Options::default()).await;
+        let mut combat = service("combat", &[&target.url]);
+        (combat.retry.base_ms, combat.retry.cap_ms) = (u32::MAX, u32::MAX);
+        harness.register(combat);
+        let expires_at = harness.clock.now().plus(Duration::from_secs(100));
+
+        let id = harness.send(Message { expires_at: Some(expires_at), ..harness.message("combat") });
+
+        assert_eq!(harness.wait_status(id, Status::Retrying).await.due < expires_at, is_in_time);
+    }
+}

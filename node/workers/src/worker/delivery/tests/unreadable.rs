@@ -1,0 +1,83 @@
+//! Targets whose release cannot read a message.
+
+use hub_core::control::Formats;
+use hub_core::delivery::{DeadReason, RetryPolicy, SettleOutcome};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use super::target::{Action, Target};
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn no_handler(status: u16) -> Action {
+    Action::With(status, "hub-unreadable", "type".to_owned())
+}
+
+async fn harness(urls: &[&str]) -> Harness {
+    let harness = Harness::with_default_breakers().await;
+    harness.registry.send_modify(|state| state.formats = Formats::V0_5);
+    harness.register(Service { retry: RetryPolicy::default(), ..service("shop", urls) });
+    harness
+}
+
+fn count(harness: &Harness, status: Status) -> usize {
+    harness.queue.rows().iter().filter(|row| row.status == status).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_type_that_the_old_instance_lacks_goes_to_the_new_one() {
+    let old = Target::start(|_| no_handler(422)).await;
+    let new = Target::start(|_| Action::Status(200)).await;
+    let harness = harness(&[&old.url, &new.url]).await;
+
+    for _ in 0..50 {
+        harness.send(harness.message("shop"));
+    }
+    sleep(2 * SECOND).await;
+
+    assert!((1..=50).contains(&old.requests().len()), "{} calls", old.requests().len());
+    assert_eq!(count(&harness, Status::Delivered), 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_unhandled_types_opens_no_breaker_delays_no_other_type_and_ends_as_dead_letters() {
+    let work = Action::Work(Arc::new(Semaphore::new(1_000)), SECOND);
+    let target = Target::by_request(
+        move |_, body| if body.contains("unknown") { no_handler(503) } else { work.clone() },
+    )
+    .await;
+    let harness = harness(&[&target.url]).await;
+
+    let unknown = || Message { message_type: "unknown".into(), ..harness.message("shop") };
+    let flood: Vec<_> = (0..200).map(|_| harness.send(unknown())).collect();
+    for _ in 0..100 {
+        harness.send(harness.message("shop"));
+    }
+
+    sleep(8 * SECOND).await;
+    assert_eq!(count(&harness, Status::Delivered), 100);
+
+    sleep(500 * SECOND).await;
+    assert_eq!(count(&harness, Status::DeadLetter), 0);
+    assert!(!harness.would_open_breaker());
+
+    sleep(160 * SECOND).await;
+    for id in flood {
+        assert_eq!(
+            harness.queue.row(id).ends.pop().unwrap().outcome,
+            SettleOutcome::Dead(DeadReason::Rejected)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_decides_until_the_upgrade_is_finished() {
+    let target = Target::start(|_| no_handler(422)).await;
+    let harness = harness(&[&target.url]).await;
+    harness.registry.send_modify(|state| state.formats = Formats::V0_4);
+
+    let id = harness.send(harness.message("shop"));
+
+    assert_eq!(harness.wait_status(id, Status::DeadLetter).await.ends.len(), 1);
+}
