@@ -65,6 +65,8 @@ pub struct Limiter {
     is_in_slow_start: bool,
     /// After timeouts: half of the load that had them. Up to here, slow start doubles even close to the timeout.
     recovery_limit: f64,
+    /// Whether the service may still be working on calls that have timed out.
+    has_abandoned_calls: bool,
     drain: Option<Drain>,
     /// When the next periodic drain begins; `None` while calls do not queue.
     drain_at: Option<Timestamp>,
@@ -97,6 +99,7 @@ impl Limiter {
             baseline: Baseline::default(),
             is_in_slow_start: true,
             recovery_limit: 0.0,
+            has_abandoned_calls: false,
             drain: None,
             drain_at: None,
             max_growth: 1.0,
@@ -217,6 +220,7 @@ impl Limiter {
             // have timed out, and new ones would only wait behind them.
             let half = f64::from(ticket.load.div_ceil(2));
             self.recovery_limit = if self.limit() == 1 { self.recovery_limit.max(half) } else { half };
+            self.has_abandoned_calls = true;
             self.restart(1);
         } else if self.peak_latency > Some(self.bounds.timeout / 2) {
             // Others come close to the timeout, too. They may wait in a queue that most calls bypass, which the mean hides.
@@ -261,6 +265,11 @@ impl Limiter {
             return self.restart(self.round.load / 2);
         }
         let Some(measured) = self.round.measurement() else { return self.begin_round(self.limit) };
+
+        // This round has waited behind them. As a baseline, its latency would hide the next queue.
+        if std::mem::take(&mut self.has_abandoned_calls) {
+            return self.begin_round(self.limit);
+        }
 
         let previous = self.last.replace(measured).unwrap_or(measured);
         self.peak_latency = self.peak_latency.map(|peak| peak.mul_f64(DECAY));

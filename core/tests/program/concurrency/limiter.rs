@@ -65,7 +65,7 @@ fn after_timeouts_the_limit_soon_returns_to_half_of_what_it_was_also_with_slow_h
     node.call(128, LoadSignal::TimedOut);
     assert_eq!(node.limiter.limit(), 1);
 
-    for _ in 0..6 {
+    for _ in 0..7 {
         node.call(node.limiter.limit(), LoadSignal::Completed(6 * SECOND));
     }
     assert_eq!(node.limiter.limit(), 64);

@@ -157,3 +157,14 @@ fn the_first_burst_for_four_workers_has_no_timeout() {
         assert!(outcome.utilization >= 0.9 && outcome.timeouts == 0, "{nodes} nodes: {outcome:?}");
     }
 }
+
+#[test]
+fn one_slow_worker_has_timeouts_only_at_the_start() {
+    for handler in [3 * SECOND, 4 * SECOND] {
+        let mut simulation = start(Service::new(1, handler), 1);
+        assert!(simulation.run(40 * SECOND).timeouts > 0);
+
+        let outcome = simulation.run(600 * SECOND);
+        assert!(outcome.utilization >= 0.9 && outcome.timeouts == 0, "{handler} µs: {outcome:?}");
+    }
+}
