@@ -22,7 +22,8 @@ const FAN_OUT_WAIT: Duration = Duration::from_secs(2);
 pub(super) async fn check_removal(hub: &Hub, state: &State, name: &ServiceName) -> Result<(), Problem> {
     let is_service = state.services.get(name).is_some_and(|service| !service.is_topic());
     if is_service && let Some(sagas) = open_sagas(state, name) {
-        let detail = format!("{name} is still needed for an action or a compensation: {sagas}");
+        let detail =
+            format!("{name} is still needed for an action, a compensation or an end message: {sagas}");
         return Err(needs_force(&detail));
     }
 

@@ -266,6 +266,10 @@ async fn an_erasure_waits_until_the_end_message_is_stored_and_then_includes_it()
 
     fakes.store.accept(vec![end.clone()], AcceptMode::Always, fakes.clock.instant()).await.unwrap();
     set_status(&harness, end.id, Status::Delivered);
+    // A copy would have the replies, too, and the erasure would not find it.
+    let copy = json!({"sender_service": "stock", "target_service": "stock"});
+    harness.send(&format!("?resends={}", end.id), copy).await.rejected(code::MESSAGE_CONFLICT);
+
     assert_eq!(erase().await["erased"][2], json!(end.id));
     assert!(!format!("{:?}", saga(&harness, id)).contains("secret"));
 }

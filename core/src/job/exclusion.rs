@@ -61,7 +61,7 @@ impl Exclusion {
         let takes_publications = spec.selector.target.is_none() && record.status == Status::Delivered;
         if hold::is_unreleased(record.error_message.as_deref()) {
             Some(Self::Unreleased)
-        } else if message.saga().is_some() {
+        } else if message.saga_id().is_some() {
             Some(Self::Saga)
         } else if record.status != Status::Expired && message.expires_at.is_some_and(|end| end <= now) {
             Some(Self::Expired)

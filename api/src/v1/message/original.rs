@@ -124,7 +124,7 @@ async fn reject_unless_repeat(
 }
 
 fn check_successor(original: &Message, message: &NewMessage) -> Result<(), Problem> {
-    if original.saga().is_some() {
+    if original.saga_id().is_some() {
         let detail = "the original belongs to a saga, which alone can send it again";
         return Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(original.id));
     }

@@ -245,7 +245,7 @@ fn dead_letter_advice(record: &Record, now: Timestamp) -> WaitingFor {
 /// Whether only other content helps a dead letter. Its command depends on what the caller may read; see [`correction_command`].
 pub(super) fn needs_correction(record: &Record) -> bool {
     record.status == Status::DeadLetter
-        && record.message.saga().is_none()
+        && record.message.saga_id().is_none()
         && record.dead_reason.as_deref() == Some(DeadReason::Rejected.as_str())
         && last_unreadable(record) != Some(Unreadable::Type)
 }
