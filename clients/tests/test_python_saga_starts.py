@@ -73,6 +73,7 @@ def test_a_handler_that_fails_twice_starts_one_saga_and_learns_its_end(hub_serve
         ({"steps": [STEP | {"compensate": ACTION}]}, "no field steps.0..compensate"),
         ({"steps": [STEP | {"action": {"message_type": "charge"}}]}, "action.content is missing"),
         ({"steps": [STEP | {"action": ACTION | {"priority": 10}}]}, "from 0 to 9"),
+        ({"steps": [STEP | {"action": ACTION | {"metadata": {"correlation_id": 7}}}]}, "must be a string"),
         ({"steps": [STEP | {"action": ACTION | {"content": "x" * 70_000}}]}, "64 KiB"),
         ({"steps": [PIVOT, STEP | {"pivot": True}]}, "at most one pivot"),
         ({"steps": [PIVOT | {"compensation": ACTION}]}, "would never be sent"),

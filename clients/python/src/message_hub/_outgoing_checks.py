@@ -105,5 +105,15 @@ def _check_value(name: str, value: object, path: str) -> None:
         _check_fields(value, f"{path}.", ["message_type", "content"], ["metadata", "priority", "max_retries"])
     elif name in ("pivot", "keep_reply") and not isinstance(value, bool):
         raise TypeError(f"{path} must be True or False")
-    elif name == "metadata" and not isinstance(value, dict):
+    elif name == "metadata":
+        _check_metadata(value, path)
+
+
+def _check_metadata(metadata: object, path: str) -> None:
+    if not isinstance(metadata, dict):
         raise TypeError(f"{path} must be a dict")
+
+    for key in ("correlation_id", "reply_to"):
+        value = metadata.get(key)
+        if value is not None and not (isinstance(value, str) and 1 <= len(value) <= 255):
+            raise ValueError(f"{path}.{key} must be a string of 1 to 255 characters")
