@@ -65,11 +65,17 @@ def typed_receiver(**options):
 @pytest.mark.parametrize("version", ["server", "released_server"])
 def test_an_unreadable_pivot_is_stuck_and_logged_without_values(request, version, mode, caplog):
     with serving(request.getfixturevalue(version), typed_receiver(), mode) as hub:
-        assert run_pivot(hub, "unknown")["status"] == "stuck"
-        assert run_pivot(hub, "typed")["status"] == "stuck"
+        for message_type, line in [
+            ("unknown", "no handler for the type unknown"),
+            ("typed", "'typed': the content is invalid"),
+        ]:
+            saga = run_pivot(hub, message_type)
+            [pivot] = saga["steps"][-1]["messages"]
+            attempts = hub.call("GET", f"/messages/{pivot['id']}")["attempts"]
 
-    assert caplog.text.count("no handler for the type unknown") == 3
-    assert caplog.text.count("'typed': the content is invalid") == 3
+            assert saga["status"] == "stuck"
+            assert caplog.text.count(line) == len(attempts) >= 3
+
     assert "a private value" not in caplog.text
 
 

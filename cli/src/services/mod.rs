@@ -268,7 +268,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Retry(change) => {
             let name = &change.service.name;
             output::note(&format!(
-                "the retries of {name} are due now. To follow them: message-hub services backlog {name}"
+                "the retries of {name} are due now. If they still wait, as during a pause, see why: message-hub overview"
             ));
             Ok(())
         }

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AttemptOutcome, Claim, DeadReason, RetryPolicy, SettleOutcome, Settlement, Unreadable};
+use super::{
+    AttemptOutcome, Claim, DeadReason, RetryPolicy, RetryState, SettleOutcome, Settlement, Unreadable,
+};
 use crate::id::{MessageId, NodeId};
 use crate::message::{Attempt, Extras, Status, Summary};
 use crate::time::Timestamp;
@@ -103,6 +105,7 @@ pub enum LeaseRefusal {
 pub struct ConsumerLease {
     message: MessageId,
     attempt: u32,
+    created_at: Timestamp,
     claimed_at: Timestamp,
     retry_count: u32,
     extras: Option<Arc<Extras>>,
@@ -118,6 +121,7 @@ impl ConsumerLease {
             Some(claim) if claim.owner == NodeId::CONSUMER => Ok(Self {
                 message,
                 attempt,
+                created_at: summary.created_at,
                 claimed_at: claim.claimed_at,
                 retry_count: summary.retry_count,
                 extras: summary.extras.clone(),
@@ -150,16 +154,22 @@ impl ConsumerLease {
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Settlement {
+        let state = RetryState {
+            extras: self.extras.as_deref(),
+            age: now.since(self.created_at),
+            retries_done: self.retry_count,
+            max_retries,
+        };
+        let counted = nack.unreadable.is_none() || !state.is_free(policy);
+
         let backoff = match nack.unreadable {
-            Some(part) => {
-                part.backoff(self.extras.as_deref(), policy, (self.retry_count, max_retries), random_below)
-            }
+            Some(part) => part.backoff(state, policy, random_below),
             None if nack.reject => Err(DeadReason::Rejected),
             None if self.retry_count >= max_retries => Err(DeadReason::Exhausted),
             None => Ok(nack.delay.unwrap_or_else(|| policy.backoff(self.retry_count, None, random_below))),
         };
         let outcome = match backoff {
-            Ok(backoff) => SettleOutcome::RetryAt { at: now.plus(backoff), counted: true },
+            Ok(backoff) => SettleOutcome::RetryAt { at: now.plus(backoff), counted },
             Err(reason) => SettleOutcome::Dead(reason),
         };
 

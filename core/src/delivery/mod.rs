@@ -18,4 +18,4 @@ pub use outcome::{
 };
 pub use retry::{RetryPolicy, retry_before_expiry};
 pub use retry_budget::RetryBudget;
-pub use unreadable::Unreadable;
+pub use unreadable::{RetryState, Unreadable};

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Unreadable;
 use super::{MAX_LEASE, RetryPolicy};
+use super::{RetryState, Unreadable};
 use crate::control::Formats;
-use crate::message::Extras;
 use crate::time::Timestamp;
 
 /// How an attempt ended, for its row.
@@ -385,18 +384,17 @@ impl AttemptResult {
         Self::from_class(class, error, policy, (retries_done, max_retries), now, random_below)
     }
 
-    /// Reads an error response with the header `Hub-Unreadable`, for a message with these extras. Its status decides nothing.
+    /// Reads an error response with the header `Hub-Unreadable`. Its status decides nothing.
     pub fn from_unreadable(
         unreadable: Unreadable,
         status: u16,
-        extras: Option<&Extras>,
+        state: RetryState<'_>,
         policy: &RetryPolicy,
-        retries: (u32, u32),
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let outcome = match unreadable.backoff(extras, policy, retries, random_below) {
-            Ok(backoff) => Outcome::RetryAt { at: now.plus(backoff), counted: true },
+        let outcome = match unreadable.backoff(state, policy, random_below) {
+            Ok(backoff) => Outcome::RetryAt { at: now.plus(backoff), counted: !state.is_free(policy) },
             Err(reason) => Outcome::DeadLetter(reason),
         };
         let (attempt, error) = if outcome == Outcome::DeadLetter(DeadReason::Rejected) {

@@ -7,8 +7,35 @@ use super::{DeadReason, RetryPolicy};
 use crate::control::Formats;
 use crate::message::{Attempt, Extras};
 
-/// For about this long, a message without a handler is retried: the time of a slow rolling deploy.
+/// For how long an old and a new release may run side by side.
 const DEPLOY_TIME: Duration = Duration::from_secs(600);
+
+/// What decides about the retry of an unreadable message.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryState<'a> {
+    /// The extras of the message.
+    pub extras: Option<&'a Extras>,
+    /// The time since it was created.
+    pub age: Duration,
+    /// The retries that it has used.
+    pub retries_done: u32,
+    /// The retries that it may use.
+    pub max_retries: u32,
+}
+
+impl RetryState<'_> {
+    fn is_from_saga(self) -> bool {
+        self.extras.is_some_and(|extras| extras.saga_id().is_some())
+    }
+
+    /// Whether the attempt uses up no retry. An old worker responds at once, so it gets most attempts while a new one is busy. With
+    /// the usual backoff, a saga would time out beside a worker that can do its step.
+    pub(super) fn is_free(self, policy: &RetryPolicy) -> bool {
+        // A service that gives up within seconds does not want to wait for a deploy.
+        let all_retries: Duration = (0..self.max_retries).map(|retry| policy.max_backoff(retry)).sum();
+        self.is_from_saga() && self.age < all_retries.min(DEPLOY_TIME)
+    }
+}
 
 /// The part of a message that its target cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,16 +83,20 @@ impl Unreadable {
         }
     }
 
-    /// The time until the next attempt of a message with these extras, or why there is none.
+    /// The time until the next attempt, or why there is none.
     pub(super) fn backoff(
         self,
-        extras: Option<&Extras>,
+        state: RetryState<'_>,
         policy: &RetryPolicy,
-        (retries_done, max_retries): (u32, u32),
         random_below: impl FnOnce(u64) -> u64,
     ) -> Result<Duration, DeadReason> {
+        let RetryState { extras, age, retries_done, max_retries } = state;
+        if state.is_free(policy) {
+            return Ok(with_jitter(age.max(2 * policy.max_backoff(0)) / 10, policy, random_below));
+        }
+
         let has_retries = retries_done < max_retries;
-        if extras.is_some_and(|extras| extras.saga_id().is_some()) {
+        if state.is_from_saga() {
             return has_retries
                 .then(|| policy.backoff(retries_done, None, random_below))
                 .ok_or(DeadReason::Exhausted);
@@ -80,9 +111,14 @@ impl Unreadable {
         // the handler already.
         let time_of = |retry: u32| DEPLOY_TIME.mul_f64((f64::from(retry) / f64::from(max_retries)).powi(3));
         let step = time_of(retries_done + 1).saturating_sub(time_of(retries_done));
-        let jitter = 0.9 + random_below(201) as f64 / 1_000.0;
-        Ok(step.mul_f64(jitter).min(Duration::from_millis(policy.cap_ms.into())))
+        Ok(with_jitter(step, policy, random_below))
     }
+}
+
+/// Within a tenth of `delay`, and at most the service's cap.
+fn with_jitter(delay: Duration, policy: &RetryPolicy, random_below: impl FnOnce(u64) -> u64) -> Duration {
+    let jitter = 0.9 + random_below(201) as f64 / 1_000.0;
+    delay.mul_f64(jitter).min(Duration::from_millis(policy.cap_ms.into()))
 }
 
 #[cfg(test)]
@@ -93,9 +129,25 @@ mod tests {
     fn backoff(
         part: Unreadable,
         extras: Option<&Extras>,
-        retries: (u32, u32),
+        (retries_done, max_retries): (u32, u32),
     ) -> Result<Duration, DeadReason> {
-        part.backoff(extras, &RetryPolicy::default(), retries, |bound| bound / 2)
+        let state = RetryState { extras, age: DEPLOY_TIME, retries_done, max_retries };
+        part.backoff(state, &RetryPolicy::default(), |bound| bound / 2)
+    }
+
+    #[test]
+    fn a_new_step_gets_dozens_of_free_attempts_before_the_default_timeout_of_its_saga() {
+        let (policy, extras) = (RetryPolicy::default(), first_message().extras);
+        let mut state =
+            RetryState { extras: extras.as_deref(), age: Duration::ZERO, retries_done: 0, max_retries: 12 };
+
+        for _ in 0..60 {
+            assert!(state.is_free(&policy));
+            state.age += Unreadable::Type.backoff(state, &policy, |bound| bound / 2).unwrap();
+        }
+
+        assert!((200..300).contains(&state.age.as_secs()), "{state:?}");
+        assert!(!RetryState { max_retries: 3, ..state }.is_free(&policy));
     }
 
     #[test]

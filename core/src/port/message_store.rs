@@ -311,7 +311,7 @@ pub enum RetryScope {
 impl RetryScope {
     /// [`Self::Nacked`] leaves out a message after this many attempts that used no retry. Otherwise, one that always fails would
     /// never become a dead letter while consumers keep starting.
-    pub const MAX_FREE_ATTEMPTS: i32 = 30;
+    pub const MAX_FREE_ATTEMPTS: i32 = 100;
 
     /// That limit, if it applies.
     #[must_use]

@@ -8,8 +8,8 @@ use std::time::Duration;
 use hub_core::breaker::{self, CallSubject};
 use hub_core::concurrency::LoadSignal;
 use hub_core::delivery::{
-    Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, SettleOutcome,
-    Settlement, TargetResponse, TransportError, Unreadable, retry_before_expiry,
+    Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, RetryState,
+    SettleOutcome, Settlement, TargetResponse, TransportError, Unreadable, retry_before_expiry,
 };
 use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
 use hub_core::message::{Attempt, reply_text};
@@ -317,8 +317,9 @@ impl AttemptRunner {
                 if let Some(part) = Unreadable::parse(value.as_bytes(), self.shared.formats()) =>
             {
                 let extras = claimed.message.extras.as_deref();
-                let retries = (retries_done, max_retries);
-                AttemptResult::from_unreadable(part, *status, extras, policy, retries, now, random_below)
+                let age = now.since(claimed.message.created_at);
+                let state = RetryState { extras, age, retries_done, max_retries };
+                AttemptResult::from_unreadable(part, *status, state, policy, now, random_below)
             }
             _ => AttemptResult::from_response(
                 target_response,

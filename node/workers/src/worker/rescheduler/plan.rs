@@ -14,6 +14,10 @@ use hub_core::time::Timestamp;
 const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 /// A service that had no round for this long starts with the initial backoff again.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(900);
+/// The round for a consumer's start is repeated after each of these delays in turn. In a rolling deploy, the broken consumer still
+/// runs at first, and takes most of the messages.
+const REPEAT_DELAYS: [Duration; 3] =
+    [Duration::from_secs(10), Duration::from_secs(20), Duration::from_secs(60)];
 
 /// A service whose retries become due now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +59,33 @@ struct Progress {
     expedited: u64,
     /// The last round that made messages due, and the backoff after it.
     last: Option<(Timestamp, Backoff)>,
+    /// When the round for a consumer's start is repeated next, and the delays of the repeats after that.
+    repeat: Option<(Timestamp, &'static [Duration])>,
+}
+
+impl Progress {
+    /// The next round and its time. A repeat has the triggers that were handled already.
+    fn next_round(
+        &self,
+        service: &ServiceName,
+        triggers: Triggers,
+        now: Timestamp,
+    ) -> Option<(Timestamp, Round)> {
+        let round = |retries, triggers| Round { service: service.clone(), retries, triggers };
+        let damped = self.last.map_or(now, |(last, backoff)| last.plus(backoff.current()));
+
+        // What a person asks for is not damped.
+        let time_of = |retries| if retries == RetryScope::All { now } else { damped };
+        let new =
+            triggers.scope_since(self.triggers).map(|retries| (time_of(retries), round(retries, triggers)));
+        let repeat = self.repeat.map(|(at, _)| (at, round(RetryScope::Nacked, self.triggers)));
+
+        new.into_iter().chain(repeat).min_by_key(|(at, _)| now.max(*at))
+    }
+
+    fn plan_repeat(&mut self, delays: &'static [Duration], now: Timestamp) {
+        self.repeat = delays.split_first().map(|(delay, rest)| (now.plus(*delay), rest));
+    }
 }
 
 /// The progress of all services.
@@ -92,14 +123,12 @@ impl Plan {
             }
             let progress = self.progress.get(&service).copied().unwrap_or_default();
             let triggers = self.triggers(state, &service);
-            let Some(retries) = triggers.scope_since(progress.triggers) else { continue };
+            let Some((at, round)) = progress.next_round(&service, triggers, now) else { continue };
 
-            // What a person asks for is not damped.
-            let free_at = progress.last.map_or(now, |(last, backoff)| last.plus(backoff.current()));
-            if retries == RetryScope::All || free_at <= now {
-                rounds.push(Round { service: service.clone(), retries, triggers });
+            if at <= now {
+                rounds.push(round);
             } else {
-                next = Some(next.map_or(free_at, |first| first.min(free_at)));
+                next = Some(next.map_or(at, |first| first.min(at)));
             }
             self.open.insert(service);
         }
@@ -131,8 +160,19 @@ impl Plan {
     pub(super) fn finish(&mut self, round: Round, count: u32, now: Timestamp) {
         let Round { service, triggers, .. } = round;
         let progress = self.progress.entry(service.clone()).or_default();
-        progress.triggers = triggers;
+        let handled = std::mem::replace(&mut progress.triggers, triggers);
         let messages = std::mem::take(&mut progress.expedited) + u64::from(count);
+
+        // A repeat must not lengthen the wait of the next consumer, which may be the one with the fix.
+        if triggers == handled
+            && let Some((_, delays)) = progress.repeat
+        {
+            return progress.plan_repeat(delays, now);
+        }
+        if triggers.consumer_start > handled.consumer_start {
+            progress.plan_repeat(&REPEAT_DELAYS, now);
+        }
+
         if messages > 0 {
             tracing::info!(%service, messages, "the service is back: its retries are due now");
             match &mut progress.last {
@@ -222,6 +262,20 @@ mod tests {
             });
             assert_eq!(first_round, Some((retries, due_after)));
         }
+    }
+
+    #[test]
+    fn the_round_for_the_start_of_a_consumer_is_repeated_three_times() {
+        let mut harness = Harness::new();
+        harness.control.apply(Command::FinishUpgrade(Formats::V0_5));
+        harness.register();
+        harness
+            .control
+            .apply(Command::ExpediteRetries { service: "a".parse().unwrap(), retries: RetryScope::Nacked });
+
+        let seconds: Vec<_> = (0..600).filter(|second| harness.run_due_rounds(*second, 1).0 > 0).collect();
+
+        assert_eq!(seconds, [0, 10, 30, 90]);
     }
 
     #[test]
