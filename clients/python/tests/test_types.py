@@ -14,6 +14,7 @@ from pydantic import BaseModel, Field, SecretBytes, SecretStr, field_serializer,
 from message_hub import Message, Receiver, Reject, ReplyError
 from message_hub._json import dumps
 from message_hub.testing import deliver
+from message_hub.types import SagaEnd
 
 
 class Item(Enum):
@@ -135,3 +136,15 @@ def test_a_model_can_reveal_or_exclude_its_secrets():
 def test_a_model_does_not_send_nan_as_null():
     with pytest.raises(ValueError, match="JSON"):
         dumps(Box(value=float("nan")))
+
+
+def test_half_an_emoji_in_a_reply_does_not_make_the_end_of_a_saga_unreadable():
+    end = dict.fromkeys(["cause", "failed_step", "rejection", "context"])
+    end |= {"saga_id": "s", "status": "completed", "replies": {"pay": "Zoe \ud83d"}}
+    receiver = Receiver()
+
+    @receiver.on("ended")
+    def close(message: Message[SagaEnd]):
+        return message.content["status"]
+
+    assert deliver(receiver, "ended", end) == "completed"

@@ -35,6 +35,10 @@ def validator(expected: Any) -> Callable[[object], Any]:
 
     def validate(value: object) -> Any:
         try:
+            # It carries the replies of other services, which Pydantic's JSON parser may refuse.
+            if expected is types.SagaEnd:
+                return adapter.validate_python(value)
+
             # A strict model takes a date or a UUID as a string only from JSON.
             return adapter.validate_json(dumps(aliases().read(value)))
         except ValidationError as error:
