@@ -156,6 +156,7 @@ async fn services(api: &Contract, url: &str, name: &str, receiver: &Receiver) ->
     for path in ["pause", "resume"] {
         api.expect_status(200, put.clone(), url, &format!("/api/v1/services/{name}/{path}"), None).await?;
     }
+    api.expect_status(204, Method::POST, url, &format!("/api/v1/services/{name}/retry"), None).await?;
     let instance = format!("/api/v1/services/{name}/instances/one");
     for on in [true, false] {
         let body = Some(json!({"maintenance": on}));
