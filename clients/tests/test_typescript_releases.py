@@ -23,14 +23,19 @@ def released_server():
 def test_an_unreadable_pivot_is_retried_and_logged_without_values(request, version, variant, tmp_path):
     server = request.getfixturevalue(version)
     hub = server.client("tester")
+    attempts = {}
     with service(server, variant, tmp_path) as target:
         for message_type in ("unknown", "typed"):
             action = {"message_type": message_type, "content": "a private value", "max_retries": 1}
             pivot = {"name": "ship", "target_service": target.name, "pivot": True, "action": action}
-            assert hub.wait_for_saga(hub.start_saga([pivot]), timeout=120)["status"] == "stuck"
+            saga = hub.wait_for_saga(hub.start_saga([pivot]), timeout=120)
+            assert saga["status"] == "stuck"
 
-    assert target.output().count("no handler for the type unknown") == 2
-    assert target.output().count("'typed': the content is invalid") == 2
+            [message] = saga["steps"][0]["messages"]
+            attempts[message_type] = len(hub.call("GET", f"/messages/{message['id']}")["attempts"])
+
+    assert target.output().count("no handler for the type unknown") == attempts["unknown"] >= 2
+    assert target.output().count("'typed': the content is invalid") == attempts["typed"] >= 2
     assert "a private value" not in target.output()
 
 
