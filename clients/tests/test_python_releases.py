@@ -86,7 +86,7 @@ def test_outside_a_saga_only_a_missing_handler_is_retried(server, mode):
         invalid = ended(hub, hub.send(hub.service, "typed", "ten"))
 
     assert unknown["reason"] == invalid["reason"] == "rejected"
-    assert len(unknown["attempts"]) == 3
+    assert unknown["attempts"][-1]["number"] == 40
     assert len(invalid["attempts"]) == 1
 
 

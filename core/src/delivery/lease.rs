@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::unreadable::Retry;
 use super::{
     AttemptOutcome, Claim, DeadReason, RetryPolicy, RetryState, SettleOutcome, Settlement, Unreadable,
 };
@@ -157,28 +158,30 @@ impl ConsumerLease {
         let state = RetryState {
             extras: self.extras.as_deref(),
             age: now.since(self.created_at),
+            attempt: self.attempt,
             retries_done: self.retry_count,
             max_retries,
         };
-        let counted = nack.unreadable.is_none() || !state.is_free(policy);
 
-        let backoff = match nack.unreadable {
-            Some(part) => part.backoff(state, policy, random_below),
+        let retry = match nack.unreadable {
+            Some(part) => part.retry(state, policy, random_below),
             None if nack.reject => Err(DeadReason::Rejected),
             None if self.retry_count >= max_retries => Err(DeadReason::Exhausted),
-            None => Ok(nack.delay.unwrap_or_else(|| policy.backoff(self.retry_count, None, random_below))),
+            None => Ok(Retry::counted(
+                nack.delay.unwrap_or_else(|| policy.backoff(self.retry_count, None, random_below)),
+            )),
         };
-        let outcome = match backoff {
-            Ok(backoff) => SettleOutcome::RetryAt { at: now.plus(backoff), counted },
+        let outcome = match retry {
+            Ok(Retry { delay, counted }) => SettleOutcome::RetryAt { at: now.plus(delay), counted },
             Err(reason) => SettleOutcome::Dead(reason),
         };
 
-        let (result, error) = match (backoff, nack.unreadable) {
+        let (result, error) = match (retry, nack.unreadable) {
             (Err(DeadReason::Rejected), _) => (AttemptOutcome::Rejected, "the consumer rejected it"),
             (_, Some(part)) => (AttemptOutcome::Failed, part.describe()),
             (_, None) => (AttemptOutcome::Failed, "the consumer returned it with a nack"),
         };
-        let error_class = if nack.sets_delay() && backoff.is_ok() {
+        let error_class = if nack.sets_delay() && retry.is_ok() {
             Some(Attempt::RETRY_AFTER)
         } else {
             nack.unreadable.map(Unreadable::error_class)
@@ -273,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_for_want_of_a_handler_is_retried_until_no_retry_is_left() {
+    fn a_rejection_for_want_of_a_handler_is_retried_unless_retries_are_forbidden() {
         let no_handler = Nack { reject: true, unreadable: Some(Unreadable::Type), ..Nack::default() };
 
         let retried = nack(no_handler.clone(), 3);
 
-        assert!(matches!(retried.outcome, SettleOutcome::RetryAt { .. }), "{retried:?}");
+        assert!(matches!(retried.outcome, SettleOutcome::RetryAt { counted: false, .. }), "{retried:?}");
         assert_eq!(Unreadable::of(&retried.attempt.unwrap()), Some(Unreadable::Type));
-        assert_eq!(nack(no_handler, 2).outcome, SettleOutcome::Dead(DeadReason::Rejected));
+        assert_eq!(nack(no_handler, 0).outcome, SettleOutcome::Dead(DeadReason::Rejected));
     }
 
     #[test]

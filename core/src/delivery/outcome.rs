@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::unreadable::{Retry, RetryState, Unreadable};
 use super::{MAX_LEASE, RetryPolicy};
-use super::{RetryState, Unreadable};
 use crate::control::Formats;
 use crate::time::Timestamp;
 
@@ -393,8 +393,8 @@ impl AttemptResult {
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let outcome = match unreadable.backoff(state, policy, random_below) {
-            Ok(backoff) => Outcome::RetryAt { at: now.plus(backoff), counted: !state.is_free(policy) },
+        let outcome = match unreadable.retry(state, policy, random_below) {
+            Ok(Retry { delay, counted }) => Outcome::RetryAt { at: now.plus(delay), counted },
             Err(reason) => Outcome::DeadLetter(reason),
         };
         let (attempt, error) = if outcome == Outcome::DeadLetter(DeadReason::Rejected) {

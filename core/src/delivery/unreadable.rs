@@ -9,6 +9,29 @@ use crate::message::{Attempt, Extras};
 
 /// For how long an old and a new release may run side by side.
 const DEPLOY_TIME: Duration = Duration::from_secs(600);
+/// The attempts of a message without a handler in that time. If three of four consumers are old, one message in 100,000 meets only
+/// old ones.
+const DEPLOY_ATTEMPTS: u32 = 40;
+
+/// The wait before a retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Retry {
+    pub(super) delay: Duration,
+    /// Whether it uses up one of the message's retries.
+    pub(super) counted: bool,
+}
+
+impl Retry {
+    pub(super) const fn counted(delay: Duration) -> Self {
+        Self { delay, counted: true }
+    }
+
+    /// Within a tenth of `delay`, and at most the service's cap.
+    fn free(delay: Duration, policy: &RetryPolicy, random_below: impl FnOnce(u64) -> u64) -> Self {
+        let jitter = 0.9 + random_below(201) as f64 / 1_000.0;
+        Self { delay: delay.mul_f64(jitter).min(Duration::from_millis(policy.cap_ms.into())), counted: false }
+    }
+}
 
 /// What decides about the retry of an unreadable message.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +40,8 @@ pub struct RetryState<'a> {
     pub extras: Option<&'a Extras>,
     /// The time since it was created.
     pub age: Duration,
+    /// The number of the attempt that has just ended, from 1.
+    pub attempt: u32,
     /// The retries that it has used.
     pub retries_done: u32,
     /// The retries that it may use.
@@ -24,16 +49,23 @@ pub struct RetryState<'a> {
 }
 
 impl RetryState<'_> {
-    fn is_from_saga(self) -> bool {
-        self.extras.is_some_and(|extras| extras.saga_id().is_some())
-    }
-
-    /// Whether the attempt uses up no retry. An old worker responds at once, so it gets most attempts while a new one is busy. With
-    /// the usual backoff, a saga would time out beside a worker that can do its step.
-    pub(super) fn is_free(self, policy: &RetryPolicy) -> bool {
+    fn retry_in_saga(
+        self,
+        policy: &RetryPolicy,
+        random_below: impl FnOnce(u64) -> u64,
+    ) -> Result<Retry, DeadReason> {
         // A service that gives up within seconds does not want to wait for a deploy.
         let all_retries: Duration = (0..self.max_retries).map(|retry| policy.max_backoff(retry)).sum();
-        self.is_from_saga() && self.age < all_retries.min(DEPLOY_TIME)
+
+        if self.age < all_retries.min(DEPLOY_TIME) {
+            // An old worker responds at once, so it gets most attempts while a new one is busy. With the usual backoff, a saga
+            // would time out beside a worker that can do its step.
+            Ok(Retry::free(self.age.max(2 * policy.max_backoff(0)) / 10, policy, random_below))
+        } else if self.retries_done < self.max_retries {
+            Ok(Retry::counted(policy.backoff(self.retries_done, None, random_below)))
+        } else {
+            Err(DeadReason::Exhausted)
+        }
     }
 }
 
@@ -83,42 +115,28 @@ impl Unreadable {
         }
     }
 
-    /// The time until the next attempt, or why there is none.
-    pub(super) fn backoff(
+    /// The next retry, or why there is none.
+    pub(super) fn retry(
         self,
         state: RetryState<'_>,
         policy: &RetryPolicy,
         random_below: impl FnOnce(u64) -> u64,
-    ) -> Result<Duration, DeadReason> {
-        let RetryState { extras, age, retries_done, max_retries } = state;
-        if state.is_free(policy) {
-            return Ok(with_jitter(age.max(2 * policy.max_backoff(0)) / 10, policy, random_below));
+    ) -> Result<Retry, DeadReason> {
+        if state.extras.is_some_and(|extras| extras.saga_id().is_some()) {
+            return state.retry_in_saga(policy, random_below);
         }
 
-        let has_retries = retries_done < max_retries;
-        if state.is_from_saga() {
-            return has_retries
-                .then(|| policy.backoff(retries_done, None, random_below))
-                .ok_or(DeadReason::Exhausted);
-        }
-
-        let wants_reply = extras.is_some_and(|extras| extras.keep_reply);
-        if self == Self::Content || wants_reply || !has_retries {
+        // The numbers go on after a replay, which thus gets as many attempts again.
+        let attempt = state.attempt % DEPLOY_ATTEMPTS;
+        let wants_reply = state.extras.is_some_and(|extras| extras.keep_reply);
+        if self == Self::Content || wants_reply || state.max_retries == 0 || attempt == 0 {
             return Err(DeadReason::Rejected);
         }
 
-        // However many retries there are, they last for a deploy. The first ones come soon, because another instance may have
-        // the handler already.
-        let time_of = |retry: u32| DEPLOY_TIME.mul_f64((f64::from(retry) / f64::from(max_retries)).powi(3));
-        let step = time_of(retries_done + 1).saturating_sub(time_of(retries_done));
-        Ok(with_jitter(step, policy, random_below))
+        // The first retries come soon, because another instance may have the handler already.
+        let time_of = |retry: u32| DEPLOY_TIME * retry.pow(2) / (DEPLOY_ATTEMPTS - 1).pow(2);
+        Ok(Retry::free(time_of(attempt).saturating_sub(time_of(attempt - 1)), policy, random_below))
     }
-}
-
-/// Within a tenth of `delay`, and at most the service's cap.
-fn with_jitter(delay: Duration, policy: &RetryPolicy, random_below: impl FnOnce(u64) -> u64) -> Duration {
-    let jitter = 0.9 + random_below(201) as f64 / 1_000.0;
-    delay.mul_f64(jitter).min(Duration::from_millis(policy.cap_ms.into()))
 }
 
 #[cfg(test)]
@@ -126,58 +144,61 @@ mod tests {
     use super::*;
     use crate::saga::tests::first_message;
 
-    fn backoff(
-        part: Unreadable,
-        extras: Option<&Extras>,
-        (retries_done, max_retries): (u32, u32),
-    ) -> Result<Duration, DeadReason> {
-        let state = RetryState { extras, age: DEPLOY_TIME, retries_done, max_retries };
-        part.backoff(state, &RetryPolicy::default(), |bound| bound / 2)
+    const OLD_MESSAGE: RetryState<'_> =
+        RetryState { extras: None, age: DEPLOY_TIME, attempt: 3, retries_done: 2, max_retries: 12 };
+
+    fn retry(part: Unreadable, state: RetryState<'_>) -> Result<Retry, DeadReason> {
+        part.retry(state, &RetryPolicy::default(), |bound| bound / 2)
     }
 
     #[test]
     fn a_new_step_gets_dozens_of_free_attempts_before_the_default_timeout_of_its_saga() {
-        let (policy, extras) = (RetryPolicy::default(), first_message().extras);
-        let mut state =
-            RetryState { extras: extras.as_deref(), age: Duration::ZERO, retries_done: 0, max_retries: 12 };
+        let extras = first_message().extras;
+        let mut state = RetryState { extras: extras.as_deref(), age: Duration::ZERO, ..OLD_MESSAGE };
 
         for _ in 0..60 {
-            assert!(state.is_free(&policy));
-            state.age += Unreadable::Type.backoff(state, &policy, |bound| bound / 2).unwrap();
+            let next = retry(Unreadable::Type, state).unwrap();
+            assert!(!next.counted);
+            state.age += next.delay;
         }
 
         assert!((200..300).contains(&state.age.as_secs()), "{state:?}");
-        assert!(!RetryState { max_retries: 3, ..state }.is_free(&policy));
+        assert!(retry(Unreadable::Type, RetryState { max_retries: 3, ..state }).unwrap().counted);
     }
 
     #[test]
     fn the_step_of_a_saga_is_retried_and_never_rejected() {
         let extras = first_message().extras;
+        let step = RetryState { extras: extras.as_deref(), ..OLD_MESSAGE };
 
         for part in [Unreadable::Type, Unreadable::Content] {
-            assert_eq!(backoff(part, extras.as_deref(), (2, 12)), Ok(Duration::from_secs(2)));
-            assert_eq!(backoff(part, extras.as_deref(), (12, 12)), Err(DeadReason::Exhausted));
+            assert_eq!(retry(part, step), Ok(Retry::counted(Duration::from_secs(2))));
+            assert_eq!(retry(part, RetryState { retries_done: 12, ..step }), Err(DeadReason::Exhausted));
         }
     }
 
     #[test]
-    fn wrong_content_and_a_message_whose_reply_is_wanted_are_rejected_at_once() {
-        assert_eq!(backoff(Unreadable::Content, None, (0, 12)), Err(DeadReason::Rejected));
-        assert_eq!(
-            backoff(Unreadable::Type, Some(&Extras::keeping_reply()), (0, 12)),
-            Err(DeadReason::Rejected)
-        );
+    fn wrong_content_a_request_and_a_message_that_forbids_retries_are_rejected_at_once() {
+        let extras = Extras::keeping_reply();
+        let request = RetryState { extras: Some(&extras), ..OLD_MESSAGE };
+        let single_attempt = RetryState { max_retries: 0, ..OLD_MESSAGE };
+
+        assert_eq!(retry(Unreadable::Content, OLD_MESSAGE), Err(DeadReason::Rejected));
+        assert_eq!(retry(Unreadable::Type, request), Err(DeadReason::Rejected));
+        assert_eq!(retry(Unreadable::Type, single_attempt), Err(DeadReason::Rejected));
     }
 
     #[test]
-    fn a_type_without_a_handler_is_rejected_after_ten_minutes_with_any_number_of_retries() {
-        for max_retries in [1, 3, 12, 100] {
-            let after = |retries_done| backoff(Unreadable::Type, None, (retries_done, max_retries));
+    fn a_type_without_a_handler_gets_free_retries_for_ten_minutes_and_again_after_a_replay() {
+        let after = |attempt| retry(Unreadable::Type, RetryState { attempt, max_retries: 2, ..OLD_MESSAGE });
 
-            let total: Duration = (0..max_retries).map(|retries_done| after(retries_done).unwrap()).sum();
+        for (first, last) in [(1, 40), (41, 80)] {
+            let retries: Vec<_> = (first..last).map(|attempt| after(attempt).unwrap()).collect();
 
-            assert!(total.abs_diff(DEPLOY_TIME) < Duration::from_secs(1), "{max_retries}: {total:?}");
-            assert_eq!(after(max_retries), Err(DeadReason::Rejected));
+            let total: Duration = retries.iter().map(|retry| retry.delay).sum();
+            assert!(total.abs_diff(DEPLOY_TIME) < Duration::from_secs(1), "{total:?}");
+            assert!(retries.iter().all(|retry| !retry.counted));
+            assert_eq!(after(last), Err(DeadReason::Rejected));
         }
     }
 

@@ -234,8 +234,8 @@ impl OutlierDetector {
 /// How a call chooses its instance.
 #[derive(Clone, Copy, Debug)]
 pub struct PickOptions<'a> {
-    /// The instance that failed this message before. It gets the message again only if no other instance works.
-    pub failed: Option<&'a InstanceId>,
+    /// The instances that have failed this message, the latest last. They get it again only if no other instance works.
+    pub failed: &'a [InstanceId],
     /// Whether the call may be a trial.
     pub allow_trial: bool,
     /// Whether the service seems to fail as a whole, or the message has failed repeatedly. The instances with the fewest failures
@@ -338,7 +338,8 @@ impl OutlierDetector {
             });
         }
         prefer(&mut working, |candidate| !load(&candidate.instance.id).stalled);
-        prefer(&mut working, |candidate| Some(&candidate.instance.id) != options.failed);
+        prefer(&mut working, |candidate| !options.failed.contains(&candidate.instance.id));
+        prefer(&mut working, |candidate| Some(&candidate.instance.id) != options.failed.last());
         if options.prefer_fewest_failures {
             let least = working.iter().map(|candidate| candidate.failures).min();
             working.retain(|candidate| Some(candidate.failures) == least);

@@ -82,7 +82,7 @@ proptest! {
         let below = |bound: u64| left.borrow_mut().remove(0) % bound;
         let failed_id = failed.map(id);
         let seek =
-            PickOptions { failed: failed_id.as_ref(), allow_trial: false, prefer_fewest_failures: false, now: Timestamp::EPOCH };
+            PickOptions { failed: failed_id.as_slice(), allow_trial: false, prefer_fewest_failures: false, now: Timestamp::EPOCH };
         let chosen = OutlierDetector::default().choose(&service, &seek, |id| InstanceLoad { in_flight: busy[id], stalled: false }, below);
         let wanted = expected(&plans, failed, tickets.map(u64::from));
         prop_assert_eq!(chosen.map(|instance| instance.id.clone()), wanted.map(id));

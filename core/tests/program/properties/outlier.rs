@@ -266,12 +266,8 @@ impl Harness {
         if self.real.any_healthy(&self.service, &CONFIG) != works {
             return Err(format!("any works: {}", !works));
         }
-        let seek = PickOptions {
-            failed: None,
-            allow_trial: false,
-            prefer_fewest_failures: false,
-            now: self.clock(),
-        };
+        let seek =
+            PickOptions { failed: &[], allow_trial: false, prefer_fewest_failures: false, now: self.clock() };
         let chosen =
             self.real.choose(&self.service, &seek, |_| InstanceLoad::default(), |bound| bound / 2).unwrap();
         let is_well = |which: &usize| matches!(expected[*which], Availability::Healthy { .. });
@@ -381,7 +377,7 @@ fn shares(
     in_flight: [u32; COUNT],
     prefer_fewest_failures: bool,
 ) -> [usize; COUNT] {
-    let seek = PickOptions { failed: None, allow_trial: false, prefer_fewest_failures, now: at(0) };
+    let seek = PickOptions { failed: &[], allow_trial: false, prefer_fewest_failures, now: at(0) };
     let mut shares = [0; COUNT];
     for first in 0..12 {
         for second in 0..12 {
@@ -499,7 +495,7 @@ fn failing_instances_take_turns_and_a_newly_healthy_one_goes_first() {
             service.instances.get_mut(&id(3)).unwrap().health_since = at(104);
         }
         let now = at(100 + turn);
-        let seek = PickOptions { failed: None, allow_trial: false, prefer_fewest_failures: true, now };
+        let seek = PickOptions { failed: &[], allow_trial: false, prefer_fewest_failures: true, now };
         let chosen = real.choose(&service, &seek, |_| InstanceLoad::default(), |_| 0).unwrap().clone();
         let which = (0..COUNT).find(|which| id(*which) == chosen.id).unwrap();
         calls(&mut real, &service, which, Evidence::Failure, 1, 100 + turn);

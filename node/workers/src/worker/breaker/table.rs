@@ -277,13 +277,13 @@ impl Handle {
     }
 
     /// Chooses the instance for a delivery. Without `guard`, the call bypasses the breaker and may go to any instance. `failed`:
-    /// the instance that failed last time. `retries`: how often the message has been retried. `below`: a source of random
+    /// the instances that have failed it. `retries`: how often the message has been retried. `below`: a source of random
     /// numbers.
     pub fn choose_instance<'a>(
         &self,
         service: &'a Service,
         guard: Option<&CallGuard>,
-        failed: Option<&InstanceId>,
+        failed: &[InstanceId],
         retries: u32,
         load: impl Fn(&InstanceId) -> InstanceLoad,
         random_below: impl Fn(u64) -> u64,
@@ -293,7 +293,7 @@ impl Handle {
         self.0.with(service, |_, target, context| {
             let options = PickOptions {
                 failed,
-                allow_trial: failed.is_none() && guard.allows_trial(),
+                allow_trial: failed.is_empty() && guard.allows_trial(),
                 prefer_fewest_failures: retries > 1
                     || target.local.window().consecutive() >= context.config.failure_threshold,
                 now: context.now,

@@ -1,7 +1,5 @@
-//! Makes one attempt: checks again that the target may be called, sends the request, interprets the response, and remembers which
-//! instance failed.
+//! Makes one attempt: checks again that the target may be called, sends the request, and interprets the response.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +9,7 @@ use hub_core::delivery::{
     Admission, AttemptOutcome, AttemptResult, Claim, DeadReason, Deferral, Evidence, Outcome, RetryState,
     SettleOutcome, Settlement, TargetResponse, TransportError, Unreadable, retry_before_expiry,
 };
-use hub_core::id::{InstanceId, MessageId, NodeId, ServiceName};
+use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::message::{Attempt, reply_text};
 use hub_core::outlier::{Cooldown, CooldownCause, InstanceLoad};
 use hub_core::port::{Claimed, IdSource, Span, SpanKind, Tracer};
@@ -24,10 +22,10 @@ use hub_outbound::{
     BodyEnd, BodyWait, Call, CallResponse, FullResponse, MAX_KEPT_BODY, Outbound, retry_after, trace_request,
     trace_response,
 };
-use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
+use super::failed_instances::FailedInstances;
 use super::gone::{GoneReporter, GoneScope};
 use super::metrics::Metrics;
 use super::shared::{InstanceGuard, Shared, SlotGuard};
@@ -175,7 +173,7 @@ impl AttemptRunner {
     }
 
     fn choose_instance(&self, service: &Service, claimed: &Claimed, guard: &CallGuard) -> Option<Instance> {
-        let failed = self.failed_instances.take(claimed.message.id);
+        let failed = self.failed_instances.get(claimed.message.id);
         let table = self.shared.table.lock();
         let target = table.target(&service.name);
         let now = self.shared.clock.instant();
@@ -186,7 +184,7 @@ impl AttemptRunner {
         let retries = claimed.retry_count;
         self.shared
             .breakers
-            .choose_instance(service, Some(guard), failed.as_ref(), retries, load, random_below)
+            .choose_instance(service, Some(guard), &failed, retries, load, random_below)
             .cloned()
     }
 
@@ -318,7 +316,8 @@ impl AttemptRunner {
             {
                 let extras = claimed.message.extras.as_deref();
                 let age = now.since(claimed.message.created_at);
-                let state = RetryState { extras, age, retries_done, max_retries };
+                let state =
+                    RetryState { extras, age, attempt: claimed.claim.attempt, retries_done, max_retries };
                 AttemptResult::from_unreadable(part, *status, state, policy, now, random_below)
             }
             _ => AttemptResult::from_response(
@@ -597,66 +596,4 @@ fn body_text(body: &[u8]) -> Option<Arc<str>> {
     }
     let text = String::from_utf8_lossy(body.get(..MAX_KEPT_BODY).unwrap_or(body));
     Some(if text.contains('\0') { text.replace('\0', "\u{fffd}").into() } else { text.into() })
-}
-
-/// Maximum number of messages in one generation. Messages must be forgotten at some point, because this node may never make their
-/// next attempt.
-const GENERATION_SIZE: usize = 5_000;
-
-/// The instance at which each message failed last, so that the next attempt goes to another one. A full generation replaces the
-/// one before it.
-#[derive(Debug, Default)]
-pub(super) struct FailedInstances(Mutex<Generations>);
-
-#[derive(Debug, Default)]
-struct Generations {
-    new: HashMap<MessageId, InstanceId>,
-    old: HashMap<MessageId, InstanceId>,
-}
-
-impl FailedInstances {
-    /// Remembers a failed attempt.
-    pub(super) fn insert(&self, message: MessageId, instance: InstanceId) {
-        let mut generations = self.0.lock();
-        if generations.new.len() >= GENERATION_SIZE {
-            generations.old = std::mem::take(&mut generations.new);
-        }
-        generations.new.insert(message, instance);
-    }
-
-    /// Takes the instance that failed last, for the next attempt.
-    pub(super) fn take(&self, message: MessageId) -> Option<InstanceId> {
-        let mut generations = self.0.lock();
-        let new = generations.new.remove(&message);
-        let old = generations.old.remove(&message);
-        new.or(old)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    fn message(number: usize) -> MessageId {
-        MessageId(Uuid::from_u128(number as u128))
-    }
-
-    #[test]
-    fn new_failures_are_remembered_however_many_came_before() {
-        let failures = FailedInstances::default();
-        let first: InstanceId = "a".parse().unwrap();
-        let second: InstanceId = "b".parse().unwrap();
-        for number in 0..10 * GENERATION_SIZE {
-            failures.insert(message(number), first.clone());
-            let generations = failures.0.lock();
-            assert!(generations.new.len() + generations.old.len() <= 2 * GENERATION_SIZE);
-        }
-        assert_eq!(failures.take(message(0)), None, "the oldest are forgotten");
-        let last = message(10 * GENERATION_SIZE - 1);
-        failures.insert(last, second.clone());
-        assert_eq!(failures.take(last), Some(second), "the last failure counts");
-        assert_eq!(failures.take(last), None);
-    }
 }

@@ -11,8 +11,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use super::attempt::{AttemptRunner, FailedInstances};
+use super::attempt::AttemptRunner;
 use super::engine::Engine;
+use super::failed_instances::FailedInstances;
 use super::gone::Pauser;
 use super::metrics::Metrics;
 use super::settler::Settler;

@@ -12,6 +12,7 @@ mod attempt;
 mod direct;
 mod dispatcher;
 mod engine;
+mod failed_instances;
 mod gone;
 mod instances;
 mod metrics;

@@ -357,7 +357,7 @@ impl ParticipantCaller {
         let Some(instance) = self.breakers.choose_instance(
             &service,
             guard.as_ref(),
-            None,
+            &[],
             0,
             |_| InstanceLoad::default(),
             below,

@@ -81,3 +81,20 @@ async fn the_status_decides_until_the_upgrade_is_finished() {
 
     assert_eq!(harness.wait_status(id, Status::DeadLetter).await.ends.len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_type_reaches_one_canary_among_ten_instances_within_ten_attempts() {
+    let mut targets = vec![Target::start(|_| Action::Status(200)).await];
+    for _ in 0..9 {
+        targets.push(Target::start(|_| no_handler(422)).await);
+    }
+    let harness = harness(&targets.iter().map(|target| &*target.url).collect::<Vec<_>>()).await;
+
+    for _ in 0..50 {
+        harness.send(harness.message("shop"));
+    }
+    sleep(60 * SECOND).await;
+
+    assert_eq!(count(&harness, Status::Delivered), 50);
+    assert!(harness.queue.rows().iter().all(|row| row.ends.len() <= 10));
+}
