@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hub_core::control::{Command, Machine, Reply, State};
 use hub_core::port::{
-    AuditLog, BackfillStore, BreakerProjection, ConsumerQueue, DeliveryQueue, MessageStore, Replicator,
-    StoreStatus, TransactionProjection, TransactionStore,
+    AuditLog, BackfillStore, BreakerProjection, Check, CheckStatus, ConsumerQueue, DeliveryQueue,
+    MessageStore, Replicator, StoreStatus, TransactionProjection, TransactionStore,
 };
 use hub_core::reloadable::Reloadable;
 use hub_node_workers::control_port::StoreChecks;
@@ -38,6 +38,8 @@ pub(crate) struct Groups {
     pub delivery: Handle,
     /// This node's view of the targets' breakers.
     pub breakers: breaker::Handle,
+    /// Set while another node is too far away.
+    pub distance: watch::Receiver<Option<Check>>,
 }
 
 impl Groups {
@@ -46,7 +48,20 @@ impl Groups {
         let store = Arc::clone(&self.messages.checks);
         let delivery = self.delivery.clone();
         let tls = context.tls.clone();
-        Arc::new(move || store().into_iter().chain(delivery.results_check()).chain(tls.checks()).collect())
+        let distance = self.distance.clone();
+        let control = self.control.clone();
+        let messages = self.messages.group.clone();
+
+        Arc::new(move || {
+            let mut checks = store();
+            if control.is_stalled() || messages.as_ref().is_some_and(MessageGroup::is_stalled) {
+                checks.push(stall_check());
+            }
+            checks.extend(delivery.results_check());
+            checks.extend(distance.borrow().clone());
+            checks.extend(tls.checks());
+            checks
+        })
     }
 
     /// Proposes control commands.
@@ -57,10 +72,18 @@ impl Groups {
 
     /// Leaves the groups and closes the logs.
     pub(crate) async fn shutdown(self) {
-        let Self { control, view, state, cluster, messages, delivery, breakers } = self;
+        let Self { control, view, state, cluster, messages, delivery, breakers, distance: _ } = self;
         drop((view, state, cluster, delivery, breakers));
         tokio::join!(control.shutdown(), messages.shutdown());
     }
+}
+
+fn stall_check() -> Check {
+    let seconds = hub_raft::STALL_THRESHOLD.as_secs();
+    let detail = format!(
+        "writes to this node's data folder take more than {seconds} s: its disk hangs or is overloaded"
+    );
+    Check { name: Check::PROGRESS, status: CheckStatus::Failing, detail }
 }
 
 /// Projections of the control state in the database.

@@ -38,6 +38,12 @@ impl Profile {
         Duration::from_millis(self.timing().0)
     }
 
+    /// The longest round trip between two nodes with which votes and heartbeats arrive in time.
+    #[must_use]
+    pub const fn max_round_trip(self) -> Duration {
+        Duration::from_millis(self.timing().1 * 3 / 4)
+    }
+
     /// Approximate time without a leader after one dies.
     #[must_use]
     pub const fn failover(self) -> Duration {

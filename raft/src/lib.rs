@@ -13,6 +13,7 @@ mod peers;
 mod proto;
 mod snapshot;
 mod spawn;
+mod stall;
 mod state_machine;
 #[cfg(test)]
 mod testing;
@@ -34,4 +35,5 @@ pub use network::{
     Invitation, Refusal, RepairRpc, StatsFn, StatsRpc, Transport, TransportOptions, TroublesFn,
 };
 pub use peers::Peers;
+pub use stall::STALL_THRESHOLD;
 pub use state_machine::{MemoryOptions, MemoryState, View, with_single_member};

@@ -182,6 +182,13 @@ impl Peers {
         answers.into_iter().flatten().map(current).collect()
     }
 
+    /// Measures one round trip to a node; `None` if it does not answer within `limit`.
+    pub async fn round_trip(&self, node: NodeId, limit: Duration) -> Option<Duration> {
+        let started = self.transport.inner.clock.instant();
+        let (_, received_at) = self.sample_clock(node, limit).await?;
+        Some(received_at.saturating_duration_since(started))
+    }
+
     /// A node's clock, and the moment for which it is estimated.
     async fn sample_clock(&self, node: NodeId, limit: Duration) -> Option<(ClockSample, Instant)> {
         let clock: &Arc<dyn Clock> = &self.transport.inner.clock;

@@ -3,6 +3,7 @@
 //! facts; the network and the disk are elsewhere.
 
 pub mod bootstrap;
+pub mod fitness;
 pub mod headroom;
 pub mod log_regression;
 pub mod voters;

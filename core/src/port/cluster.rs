@@ -213,6 +213,10 @@ pub struct Check {
 }
 
 impl Check {
+    /// The name of the check of the database.
+    pub const STORE: &'static str = "store";
+    /// The name of the check with which a node reports that its writes to disk do not end.
+    pub const PROGRESS: &'static str = "progress";
     /// The name of the check with which a leader reports followers that do not catch up.
     pub const REPLICATION: &'static str = "replication";
     /// The name of the check with which a node reports that its replica differs from the others.

@@ -1,7 +1,8 @@
-//! Background tasks that watch the control state or the disk, and react to changes.
+//! Background tasks that watch the control state, the disk or the other nodes, and react to changes.
 
 pub(crate) mod disk;
-pub(crate) mod drain;
+pub(crate) mod distance;
 pub(crate) mod incidents;
+pub(crate) mod leadership;
 pub(crate) mod restore_hold;
 pub(crate) mod upgrade;

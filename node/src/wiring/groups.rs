@@ -25,7 +25,7 @@ use crate::database::Database;
 use crate::error::CodedError;
 use crate::groups::Groups;
 use crate::split_brain;
-use crate::watchers::disk;
+use crate::watchers::{disk, distance};
 
 const fn task(name: &'static str, on_cancel: OnCancel) -> TaskKind {
     TaskKind { name, stage: Stage::Base, on_error: OnError::StopNode, on_cancel }
@@ -46,6 +46,7 @@ pub(super) async fn open(
     let built = tokio::task::spawn_blocking(move || memory.build::<Machine>()).await;
     let (machine, view) = built.map_err(|error| open_error("control", &error))??;
     let options = options(context, folder, port::Group::Control);
+    let profile = options.profile;
     let control = ControlGroup::open(options, machine, transport, None, &context.registry).await?;
     watch_failure(context, port::Group::Control, &control);
     cleanup.push(control.clone().shutdown());
@@ -68,7 +69,8 @@ pub(super) async fn open(
         cleanup.push(group.shutdown());
     }
     messages.checks = split_brain::watch(context, transport, &control, &state, &messages);
-    Ok(Groups { control, view, state, cluster, messages, delivery, breakers })
+    let distance = distance::watch(&context.tasks, transport, state.clone(), profile);
+    Ok(Groups { control, view, state, cluster, messages, delivery, breakers, distance })
 }
 
 /// The breakers of this node, connected to those of the cluster.

@@ -51,7 +51,7 @@ use crate::split_brain::fence::{self, FenceReason};
 use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
 use crate::telemetry::disk_space;
-use crate::watchers::drain::{self, IsLive};
+use crate::watchers::leadership::LeadershipWatcher;
 use crate::watchers::{incidents, restore_hold, upgrade};
 use crate::{VERSION, auth};
 
@@ -79,7 +79,7 @@ pub struct Node {
     groups: Groups,
     handles: GroupHandles,
     cluster: Arc<ControlPort>,
-    is_live: IsLive,
+    peers: Peers,
     shutdown_notice: ShutdownNotice,
 }
 
@@ -153,8 +153,7 @@ impl Node {
         let cache = cache::start(&context, &identity, &peers)?;
         let (cluster, handles) = control_port(&context, &transport, &groups, &peers, &cache, fenced);
         start_clock_sync(&context, &endpoints, &groups, &peers, &handles)?;
-        let is_live = liveness(&peers);
-        start_state_watchers(&context, &transport, &groups, &handles, &is_live, &cache)?;
+        start_state_watchers(&context, &transport, &groups, &handles, &peers, &cache)?;
         let targets = targets(&context, own_ports, &groups);
         let (health, consumers) =
             start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
@@ -182,7 +181,7 @@ impl Node {
         let _closed = startup_closed.await;
         let shutdown_notice = api::start(&context, parts, [rest].into_iter().chain(extra).collect())?;
         folder.write_endpoints(&endpoints)?;
-        Ok(Self { context, folder, endpoints, transport, groups, handles, cluster, is_live, shutdown_notice })
+        Ok(Self { context, folder, endpoints, transport, groups, handles, cluster, peers, shutdown_notice })
     }
 
     /// The addresses at which this node can be reached.
@@ -231,11 +230,11 @@ impl Node {
             self.abort_work(deadline).await;
             LAST_STAGE_TIMEOUT_NO_QUORUM
         };
-        let Self { context, folder, transport, groups, handles, cluster, is_live, .. } = self;
+        let Self { context, folder, transport, groups, handles, cluster, peers, .. } = self;
         context.stop_stage(Stage::Base, context.clock.instant() + last_stage).await;
         context.tasks.abort();
         // The logs close only when nothing refers to the groups any more.
-        drop((handles, cluster, is_live));
+        drop((handles, cluster, peers));
         groups.shutdown().await;
         transport.shutdown().await;
         folder.remove_endpoints();
@@ -244,7 +243,7 @@ impl Node {
 
     /// Ends running work in order. Returns `false` if that is impossible, because the majority is lost.
     async fn drain(&self, deadline: Instant) -> bool {
-        let Self { context, endpoints, handles, is_live, .. } = self;
+        let Self { context, endpoints, handles, peers, .. } = self;
         let in_order = async {
             let settings = context.settings.current();
             // Load balancers need a moment to notice that this node is not ready.
@@ -252,13 +251,14 @@ impl Node {
             tokio::time::sleep(delay).await;
             let reserved = TRANSFER_RESERVE.min(settings.node.drain_limit / 4);
             context.stop_stage(Stage::Work, deadline.checked_sub(reserved).unwrap_or(deadline)).await;
+            let is_live = |node| peers.live().contains(&node);
             let transfers = handles.iter().map(|handle| {
                 let name = handle.group.as_str();
                 transfer_leadership(
                     name,
                     &*handle.admin,
                     endpoints.node_id,
-                    &**is_live,
+                    &is_live,
                     &*context.clock,
                     deadline,
                 )
@@ -434,23 +434,24 @@ fn start_clock_sync(
     Ok(())
 }
 
-/// Reports whether a node answered recently.
-fn liveness(peers: &Peers) -> IsLive {
-    let peers = peers.clone();
-    Arc::new(move |node| peers.live().contains(&node))
-}
-
 /// Starts the tasks that react to changes of the control state. Some of them run only on the leader of the control group.
 fn start_state_watchers(
     context: &NodeContext,
     transport: &Transport,
     groups: &Groups,
     handles: &GroupHandles,
-    is_live: &IsLive,
+    peers: &Peers,
     cache: &Cache,
 ) -> Result<(), CodedError> {
-    let state = groups.cluster.clone();
-    drain::watch(&context.tasks, transport, state, handles.clone(), Arc::clone(is_live), context.dyn_clock());
+    let watcher = LeadershipWatcher {
+        transport: transport.clone(),
+        peers: peers.clone(),
+        state: groups.cluster.clone(),
+        checks: groups.checks(context),
+        clock: context.dyn_clock(),
+    };
+    watcher.spawn(&context.tasks, handles.clone());
+
     restore_hold::watch(context, groups.cluster.clone());
     let leadership = handles.control.watch.view.clone();
     incidents::watch(context, transport.node(), leadership, groups.state.clone());

@@ -32,6 +32,7 @@ use crate::network::{Network, Transport};
 use crate::proto as pb;
 use crate::snapshot::{Followers, SnapshotReceiver};
 use crate::spawn::Tasks;
+use crate::stall::StallDetector;
 use crate::state_machine::{Adapter, AdapterParts, AppliedReceiver, Encoded};
 use crate::type_config::{LeaderId, LogId, NodeAddr, StoredMembership};
 
@@ -55,6 +56,7 @@ pub(crate) struct Core<M: StateMachine> {
     pub(super) failure: watch::Sender<Option<GroupFailure>>,
     pub(super) stopping: AtomicBool,
     pub(super) log: LogHandle,
+    apply_stalls: Arc<StallDetector>,
     /// The last entry that must be purged even if followers lack it.
     pub(super) force_purge_index: watch::Sender<u64>,
     pub(super) followers: Followers,
@@ -105,6 +107,7 @@ impl<M: StateMachine> Group<M> {
         let last = log.last_log_id();
         let parts = AdapterParts::new(Arc::clone(&metrics), options.snapshot_dir.clone(), log.fault());
         let running = Arc::clone(&parts.running);
+        let apply_stalls = Arc::clone(&parts.stalls);
         let members = Arc::clone(&parts.members);
         let replicas = Arc::clone(&parts.replicas);
         let adapter = Adapter::open(Box::new(Encoded(machine)), parts).await;
@@ -121,6 +124,7 @@ impl<M: StateMachine> Group<M> {
             group: Arc::clone(&name),
             metrics: Arc::clone(&metrics),
             followers: followers.clone(),
+            heartbeat_timeout: options.profile.max_round_trip(),
             force_purge_index: force_purge_index.subscribe(),
             divergence: divergence.subscribe(),
         };
@@ -166,6 +170,7 @@ impl<M: StateMachine> Group<M> {
                 log_handle.clone(),
             ),
             log: log_handle,
+            apply_stalls,
             force_purge_index,
             followers,
             log_closed: Mutex::new(Some(log_closed)),
@@ -208,6 +213,13 @@ impl<M: StateMachine> Group<M> {
     #[must_use]
     pub fn status(&self) -> GroupStatus {
         self.core.status()
+    }
+
+    /// Whether this node makes no progress in syncing its log, or in applying it.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.core.apply_stalls.is_stalled()
+            || self.core.log.with_stats(|stats| stats.stalls.is_stalled()) == Some(true)
     }
 
     /// On the leader: the followers that get a snapshot, or that answer and do not catch up.

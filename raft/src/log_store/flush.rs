@@ -23,6 +23,7 @@ use super::codec::{DiskLogId, DiskPayload, DiskVote, NoUserData, payload_bytes};
 use super::mark::SyncedMark;
 use super::recent::RecentFile;
 use crate::failure::FirstFault;
+use crate::stall::StallDetector;
 use crate::type_config::C;
 
 /// The types used by `raft-log`.
@@ -78,6 +79,7 @@ pub(crate) struct SyncStats {
     micros: AtomicU64,
     max_micros: AtomicU64,
     histogram: OnceLock<Histogram>,
+    pub(crate) stalls: StallDetector,
 }
 
 impl SyncStats {
@@ -195,6 +197,8 @@ impl SharedLog {
         mut log: RwLockWriteGuard<'_, RaftLog<LogTypes>>,
         batch: Vec<IOFlushed<C>>,
     ) -> io::Result<()> {
+        self.stats.stalls.begin();
+
         // An empty append returns the end of the log.
         let complete = log.append([])?.end().0;
         let syncs_log = self.recent().is_none_or(|mut recent| recent.begin(&log, complete));
@@ -224,6 +228,7 @@ impl SharedLog {
         // The mark moves before the sync is reported, so that every acknowledged entry is below it.
         match result.and_then(|()| self.mark.advance(end)) {
             Ok(()) => {
+                self.stats.stalls.end();
                 self.mark_changed.notify_one();
                 for flushed in batch {
                     flushed.io_completed(Ok(()));

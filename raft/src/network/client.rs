@@ -42,6 +42,8 @@ pub(crate) struct Network {
     pub(crate) group: Arc<str>,
     pub(crate) metrics: Arc<GroupMetrics>,
     pub(crate) followers: Followers,
+    /// openraft suggests the heartbeat interval, which is less than the round trip between two regions.
+    pub(crate) heartbeat_timeout: Duration,
     /// The last entry that must be purged now. openraft purges none that it may still send on an open stream.
     pub(crate) force_purge_index: watch::Receiver<u64>,
     /// Set while this node's replica may be wrong.
@@ -166,14 +168,14 @@ impl NetStreamAppend<C> for PeerClient {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
+        _: RPCOption,
     ) -> BoxFuture<'s, Result<ResponseStream<'s>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
             if self.class == TrafficClass::Heartbeat {
-                return Ok(self.send_sequentially(input, option.hard_ttl()));
+                return Ok(self.send_sequentially(input, self.network.heartbeat_timeout));
             }
 
             // Take a request before connecting: after a node was unreachable, openraft backs off in this call. If the connection

@@ -26,6 +26,7 @@ use crate::failure::FirstFault;
 use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
 use crate::proto::state_to_proto;
+use crate::stall::StallDetector;
 use crate::type_config::{self, C, EntryBytes, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership};
 
 /// Maximum size of one call of the machine's `apply`. A single larger entry is applied alone.
@@ -48,6 +49,7 @@ pub(crate) struct AdapterParts {
     pub(crate) members: Arc<Mutex<StoredMembership>>,
     /// Receives the hashes of the applied entries.
     pub(crate) replicas: Arc<Mutex<ReplicaComparison>>,
+    pub(crate) stalls: Arc<StallDetector>,
 }
 
 /// Lets openraft share the adapter between threads even if the machine is not `Sync`. The machine is accessed only through
@@ -102,7 +104,9 @@ impl Adapter {
 
         let opaque = Bytes::from(state_to_proto(Some(&last), &self.membership).encode_to_vec());
         let mark = AppliedMark { index: last.index(), opaque };
+        self.parts.stalls.begin();
         let applied = self.machine.get().apply(entries, mark).await;
+        self.parts.stalls.end();
         let ApplyOutput { replies, skipped } = applied.map_err(|error| self.parts.apply_error(error))?;
 
         self.parts.metrics.skipped.inc_by(skipped);
@@ -153,6 +157,7 @@ impl AdapterParts {
             fault,
             members: Arc::default(),
             replicas: Arc::default(),
+            stalls: Arc::default(),
         }
     }
 

@@ -47,7 +47,11 @@ fn unready_nodes(status: &ClusterStatus, group: Group, except: NodeId) -> BTreeS
         .nodes
         .iter()
         .filter(|node| node.live && node.id != except)
-        .filter(|node| node.troubles.iter().any(|trouble| trouble.failing && trouble.check == group.as_str()))
+        .filter(|node| {
+            node.troubles.iter().any(|trouble| {
+                trouble.failing && [group.as_str(), Check::PROGRESS].contains(&&*trouble.check)
+            })
+        })
         .map(|node| node.id)
         .collect()
 }
