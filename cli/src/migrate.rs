@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hub_core::error::code;
 use hub_node::config::{ServeFlags, file_name};
 use hub_node::database::{coded_error, url_of};
 use hub_node::error::CodedError;
@@ -12,7 +13,6 @@ use serde_json::json;
 
 use super::args::OutputArgs;
 use super::{Failure, Output, config, time_args};
-use hub_core::error::code;
 
 /// Bring the database at DATABASE_URL up to date. Each node does that when it starts. Use this command if the node's user may not
 /// change the tables, or to do it beforehand. Running it again changes nothing.
@@ -35,7 +35,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let detail = "there is no database to migrate: set DATABASE_URL";
         return Err(CodedError::new(code::CONFIG, detail).into());
     };
-    let prepared = prepare(&url_of(url), source::instant() + args.timeout).await.map_err(coded_error)?;
+    let prepared = prepare(url_of(url), source::instant() + args.timeout).await.map_err(coded_error)?;
     let rows = vec![vec![prepared.server.clone(), prepared.applied_migrations.to_string()]];
     let document = json!({"server": prepared.server, "applied": prepared.applied_migrations});
     Output::new(args.output.output).rows(&["POSTGRESQL", "MIGRATIONS APPLIED"], &rows, &document)

@@ -8,6 +8,10 @@ use crate::config::Config;
 use crate::database::url_of;
 use crate::error::CodedError;
 
+/// What operators are told while the broker blocks its publishers.
+pub(crate) const ALARM: &str =
+    "a node of RabbitMQ has a memory or disk alarm, so messages are delivered from PostgreSQL";
+
 /// The broker that is configured, if one is.
 ///
 /// # Errors

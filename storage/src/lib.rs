@@ -10,6 +10,9 @@ pub mod postgres;
 mod projection_json;
 pub mod rabbitmq;
 pub mod redis;
+mod server_url;
 pub mod sqlite;
 #[cfg(feature = "suite")]
 pub mod suite;
+
+pub use server_url::ServerUrl;

@@ -16,6 +16,7 @@ use hub_core::id::ServiceName;
 use hub_core::parse;
 use hub_node::config::file_name;
 use hub_node_workers::lifecycle::Signals;
+use hub_storage::ServerUrl;
 use hub_storage::outgoing::Database;
 use monitor::Monitor;
 use round::{Relay, RoundError};
@@ -61,11 +62,12 @@ pub(super) struct Args {
 
 impl Args {
     fn database(&self) -> Result<Database, Failure> {
-        let (option, url) = match arg_parsers::optional_path(self.database_file.as_deref())? {
-            Some(path) => ("--database-file", arg_parsers::read_text(&path)?.into()),
+        let file = arg_parsers::optional_path(self.database_file.as_deref())?;
+        let (option, url) = match &file {
+            Some(path) => ("--database-file", arg_parsers::read_text(path)?.into()),
             None => ("--database", self.database.clone().unwrap_or_default()),
         };
-        Database::parse(&parse::value(url.expose_secret()).into())
+        Database::parse(ServerUrl::new(parse::value(url.expose_secret()).into(), file))
             .map_err(|detail| Failure::Usage(format!("{option}: {detail}")))
     }
 }

@@ -103,7 +103,7 @@ fn options(args: &Args) -> Result<Options, Failure> {
         let detail = "there is no database to copy into: set DATABASE_URL, or give --database-url";
         return Err(CodedError::new(code::CONFIG, detail).into());
     };
-    Ok(Options { data: loaded.node.data.clone(), url: url_of(url), start_over: args.start_over })
+    Ok(Options { data: loaded.node.data.clone(), url: url_of(url).get(), start_over: args.start_over })
 }
 
 fn origin_document(origin: Origin) -> Value {

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 
 use super::{ReadError, StoreError};
 use crate::control::{Formats, Marker, State};
+use crate::id::MessageId;
 use crate::time::Timestamp;
 
 /// What a database says about a marker.
@@ -33,6 +34,13 @@ pub trait MarkerStore: Send + Sync + 'static {
 
     /// Looks for a marker. Fails on a standby, which may still get it.
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError>;
+
+    /// Those of these messages that the database lacks. Unlike the store's other reads, this works while a loss is not recorded yet.
+    async fn missing_messages(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<Vec<MessageId>, StoreError>;
 
     /// When this server got its first marker after a failover or a restart; `None` if it has none yet. Earlier writes may be lost
     /// although no marker is.

@@ -58,6 +58,20 @@ impl Observation {
         let reply = last_sent.filter(|_| has_reply).and_then(reply_of);
         Self { status, report: Report { outcome, reply, error: error_of(record) }, is_final_rejection }
     }
+
+    /// Takes into account that a failover can lose an attempt together with its claim, and that a restart looks the same.
+    #[must_use]
+    pub fn after_database_restart(self) -> Self {
+        if self.is_final_rejection || !matches!(self.report.outcome, Outcome::NotSent | Outcome::Rejected) {
+            return self;
+        }
+
+        let ended = self.report.error.as_deref().unwrap_or(self.status.as_str());
+        let error = format!(
+            "{ended}; PostgreSQL has restarted or failed over, and may have lost the record of an attempt"
+        );
+        Self { report: Report { error: Some(error.into()), ..Outcome::Failed.into() }, ..self }
+    }
 }
 
 const fn is_unsent(attempt: &Attempt) -> bool {

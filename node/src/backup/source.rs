@@ -13,9 +13,9 @@ use hub_core::port::{
 };
 use hub_core::reloadable::Reloadable;
 use hub_raft::ControlGroup;
+use hub_storage::ServerUrl;
 use hub_storage::postgres;
 use hub_storage::sqlite::{DiskLimit, NeededHistory, Reader};
-use secrecy::SecretString;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -45,7 +45,7 @@ pub struct BackupPorts {
     /// The messages, if the nodes store them.
     pub messages: Option<(MessageGroup, Reader)>,
     /// Otherwise, the URL of their database.
-    pub database: Option<SecretString>,
+    pub database: Option<ServerUrl>,
     /// The control state.
     pub state: watch::Receiver<State>,
     /// The data folder.
@@ -123,7 +123,7 @@ impl BackupSource {
 
     async fn position(&self, deadline: Instant) -> Result<Option<DatabasePosition>, BackupError> {
         let Some(url) = &self.ports.database else { return Ok(None) };
-        let found = postgres::position(url, deadline).await.map_err(|error| {
+        let found = postgres::position(url.clone(), deadline).await.map_err(|error| {
             BackupError::Store(StoreError::Unavailable { reason: error.to_string(), retryable: true })
         })?;
         let (wal, timeline) = found.wal.unwrap_or_default();

@@ -19,14 +19,13 @@ mod web_origin;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use error::Diagnostics;
-use hub_core::parse::EncodingError;
-
 pub use caller::CallerMapping;
 pub use enums::{LogFormat, RaftProfile};
+use error::Diagnostics;
 pub use error::{ConfigErrors, Problem, Source};
 pub use filter::filter;
 pub use flags::{ServeFlags, file_name};
+use hub_core::parse::EncodingError;
 pub use level::LogLevel;
 pub use paths::resolve;
 pub use render::{assignment, default_toml, show};
@@ -101,13 +100,30 @@ pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
     let mut reader = schema::Reader::new(&values, &mut found);
     let config = Config::read(&mut reader);
     let Diagnostics { mut problems, mut warnings } = found;
-    if let Some(config) = config {
+    if let Some(mut config) = config {
+        remember_url_files(&mut config, &values);
         validate::validate(&config, &values, &mut problems, &mut warnings);
         if problems.is_empty() {
             return Ok(Loaded { config, origins: values, warnings, file_has_text });
         }
     }
     Err(ConfigErrors(problems))
+}
+
+/// A server that refuses a login makes the node read the file with its URL again.
+fn remember_url_files(config: &mut Config, values: &BTreeMap<String, Effective>) {
+    let urls = [
+        ("postgres.url", &mut config.postgres.url),
+        ("rabbitmq.url", &mut config.rabbitmq.url),
+        ("redis.url", &mut config.redis.url),
+    ];
+    for (key, url) in urls {
+        if let Some(url) = url
+            && let Some(Effective { source: Source::SecretFile { path, .. }, .. }) = values.get(key)
+        {
+            url.file = Some(path.clone());
+        }
+    }
 }
 
 #[cfg(test)]

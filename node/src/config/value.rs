@@ -287,32 +287,36 @@ impl Setting for HostPort {
 
 /// A secret: never printed. It is kept as written.
 #[derive(Clone, Debug)]
-pub struct Secret(SecretString);
+pub struct Secret {
+    text: SecretString,
+    /// The file that it was read from; set only for the URLs of servers.
+    pub(crate) file: Option<PathBuf>,
+}
 
 impl Secret {
     /// The secret itself, without surrounding characters. Review every use carefully.
     #[must_use]
     pub fn expose(&self) -> &str {
-        parse::value(self.0.expose_secret())
+        parse::value(self.text.expose_secret())
     }
 
     /// For a key: every accepted form, the clean one first. See [`parse::keys`].
     #[must_use]
     pub fn keys(&self) -> Vec<&str> {
-        parse::keys(self.0.expose_secret())
+        parse::keys(self.text.expose_secret())
     }
 }
 
 /// Only detects changed settings. Secrets sent by others are compared in constant time elsewhere.
 impl PartialEq for Secret {
     fn eq(&self, other: &Self) -> bool {
-        self.0.expose_secret() == other.0.expose_secret()
+        self.text.expose_secret() == other.text.expose_secret()
     }
 }
 
 impl From<String> for Secret {
     fn from(text: String) -> Self {
-        Self(text.into())
+        Self { text: text.into(), file: None }
     }
 }
 

@@ -3,18 +3,17 @@
 mod monitor;
 
 use hub_core::error::{Code, code};
+use hub_storage::ServerUrl;
 use hub_storage::postgres::SetupError;
-use secrecy::SecretString;
+pub(crate) use monitor::Database;
 
 use crate::config::Secret;
 use crate::error::CodedError;
 
-pub(crate) use monitor::Database;
-
 /// The URL in the type that the store expects.
 #[must_use]
-pub fn url_of(url: &Secret) -> SecretString {
-    SecretString::from(url.expose().to_owned())
+pub fn url_of(url: &Secret) -> ServerUrl {
+    ServerUrl::new(url.expose().into(), url.file.clone())
 }
 
 /// Converts a refusal into an error with its code.
@@ -36,6 +35,6 @@ pub const fn code_of(error: &SetupError) -> Code {
         SetupError::MigrationMismatch(_) | SetupError::ForeignTables(_) => code::DATABASE_FOREIGN,
         SetupError::UnfinishedCopy => code::COPY_UNFINISHED,
         SetupError::PreparedStatements(_) => code::DATABASE_POOLER,
-        SetupError::Denied(_) => code::DATABASE_RIGHTS,
+        SetupError::Denied(_) | SetupError::NoSchema(_) => code::DATABASE_RIGHTS,
     }
 }

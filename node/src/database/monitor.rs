@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hub_core::port::{Check, CheckStatus, Clock, MessageStore as _, StoreError};
+use hub_storage::ServerUrl;
 use hub_storage::postgres::{PreparedDatabase, Store, prepare};
-use secrecy::SecretString;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -66,7 +66,7 @@ impl DatabaseStatus {
                 (CheckStatus::Failing, format!("PostgreSQL does not answer: {reason}"))
             }
         };
-        Check { name: "store", status, detail }
+        Check { name: Check::STORE, status, detail }
     }
 }
 
@@ -87,7 +87,7 @@ impl DatabaseBinding {
 /// The database that stores the messages of this node.
 pub(crate) struct Database {
     clock: Arc<dyn Clock>,
-    url: SecretString,
+    url: ServerUrl,
     binding: DatabaseBinding,
     /// The id of the database, for the other nodes.
     id: Arc<OnceLock<u128>>,
@@ -118,7 +118,7 @@ impl Database {
             is_new_cluster: false,
             status: watch::Sender::new(DatabaseStatus::Connecting("it was not asked yet".to_owned())),
         };
-        match prepare(&database.url, database.clock.instant() + STARTUP_TIMEOUT).await {
+        match prepare(database.url.clone(), database.clock.instant() + STARTUP_TIMEOUT).await {
             Ok(prepared) => database.version = Some(database.accept(prepared)?),
             Err(error) if error.is_permanent() => return Err(coded_error(error)),
             Err(error) => {
@@ -136,7 +136,7 @@ impl Database {
         }
     }
 
-    pub(crate) const fn url(&self) -> &SecretString {
+    pub(crate) const fn url(&self) -> &ServerUrl {
         &self.url
     }
 
@@ -195,7 +195,7 @@ impl Database {
 
     async fn wait_until_prepared(&self) -> Result<String, CodedError> {
         loop {
-            match prepare(&self.url, self.clock.instant() + PREPARE_TIMEOUT).await {
+            match prepare(self.url.clone(), self.clock.instant() + PREPARE_TIMEOUT).await {
                 Ok(prepared) => return self.accept(prepared),
                 Err(error) if error.is_permanent() => return Err(coded_error(error)),
                 Err(error) => {

@@ -8,7 +8,7 @@ use hub_storage::rabbitmq::admin::Admin;
 use hub_storage::rabbitmq::{Error, Options};
 
 use super::Finding;
-use crate::broker::{code_of, options};
+use crate::broker::{ALARM, code_of, options};
 use crate::config::Config;
 
 const PART: &str = "rabbitmq";
@@ -36,6 +36,10 @@ pub(super) async fn diagnose(config: &Config, services: &[ServiceName]) -> Vec<F
             findings.push(Finding::ok(PART, "the user has the rights that the hub needs"));
             findings.push(check_policies(&admin).await);
             findings.extend(check_queues(&mut admin, &options, services).await);
+        }
+        Err(_) if admin.is_blocked() => {
+            let cure = "`rabbitmq-diagnostics alarms` names the node: free memory or disk space there";
+            findings.push(Finding::degraded(PART, ALARM, cure));
         }
         Err(error) => findings.push(failing(&error)),
     }

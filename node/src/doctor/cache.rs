@@ -26,7 +26,8 @@ pub(super) async fn diagnose(config: &Config) -> Option<Finding> {
             Finding::ok(PART, format!("Redis{version} answers within {micros} µs"))
         }
         Err(fault) => {
-            let cure = "This is not urgent. Until it is fixed, each node may limit rates by itself, and copies of breakers may be missing in Redis.";
+            let cure = "This is not urgent. Until it is fixed, each node may limit rates by itself, and copies of breakers may be missing in Redis. \
+                The hub needs one stable address of the primary: it asks no Sentinel. With TLS, it needs `tls-auth-clients no` or `optional`.";
             Finding::degraded(PART, format!("{}: {fault}", options.endpoint), cure)
         }
     })

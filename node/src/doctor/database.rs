@@ -22,7 +22,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 pub(super) async fn diagnose(config: &Config) -> (Vec<Finding>, Vec<ServiceName>) {
     let Some(url) = &config.postgres.url else { return (Vec::new(), Vec::new()) };
     let before = SystemTimeSource.wall();
-    match probe(&url_of(url), SystemTimeSource.instant() + TIMEOUT).await {
+    match probe(url_of(url), SystemTimeSource.instant() + TIMEOUT).await {
         Err(error) => (vec![Finding::failing(PART, code_of(&error), error)], Vec::new()),
         Ok(report) => {
             let clock = check_clock(report.clock, before, SystemTimeSource.wall());

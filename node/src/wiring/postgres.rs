@@ -13,9 +13,9 @@ use hub_node_workers::worker::delivery::Handle;
 use hub_node_workers::worker::driver;
 use hub_node_workers::worker::markers::{MarkerWriter, Markers};
 use hub_raft::{ControlGroup, Transport};
+use hub_storage::ServerUrl;
 use hub_storage::postgres::{self, Outbox, PgTransactionProjection, Ports};
 use hub_storage::rabbitmq::Broker;
-use secrecy::SecretString;
 use tokio::sync::watch;
 
 use super::rabbitmq;
@@ -47,10 +47,12 @@ pub(crate) async fn open(
     let database_check = database.readiness();
     let projections = Projections {
         breakers: Arc::new(
-            postgres::PgBreakerProjection::new(&url, generation, context.dyn_clock()).map_err(coded_error)?,
+            postgres::PgBreakerProjection::new(url.clone(), generation, context.dyn_clock())
+                .map_err(coded_error)?,
         ),
         transactions: Arc::new(
-            PgTransactionProjection::new(&url, generation, context.dyn_clock()).map_err(coded_error)?,
+            PgTransactionProjection::new(url.clone(), generation, context.dyn_clock())
+                .map_err(coded_error)?,
         ),
     };
     let broker = rabbitmq::open(context, node, &state).await?;
@@ -151,7 +153,7 @@ impl ControlReader for LinearizableState {
     }
 }
 
-fn options(context: &NodeContext, url: SecretString) -> postgres::Options {
+fn options(context: &NodeContext, url: ServerUrl) -> postgres::Options {
     let mut options = postgres::Options::new(url);
     options.connections = context.config.postgres.connections;
     options.backlog = context.settings.select(|config| config.messages.backlog());

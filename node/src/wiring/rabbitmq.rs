@@ -14,7 +14,7 @@ use hub_storage::rabbitmq::{
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::broker::{coded_error, options};
+use crate::broker::{ALARM, coded_error, options};
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
 
@@ -38,7 +38,7 @@ pub(super) async fn open(
     match check_broker(context, options.clone(), state).await {
         Err(error) if error.is_permanent() => return Err(coded_error(error)),
         Err(error) => {
-            warn!(reason = chain(&error), "waiting for the broker; messages are accepted meanwhile")
+            warn!(reason = chain(&error), "waiting for the broker; delivering from PostgreSQL meanwhile")
         }
         Ok(()) => {}
     }
@@ -102,19 +102,20 @@ pub(super) fn attach<S: OutboxStore + DeliveryQueue>(
     Arc::new(queue)
 }
 
-/// The readiness check of the broker. While it is unavailable, messages are accepted, and delivered once it is back.
+/// The readiness check of the broker. It never fails, because the node works without it.
 pub(super) fn readiness_check(publisher: &PublisherHandle) -> Check {
     let (status, detail) = match publisher.status() {
         BrokerStatus::Healthy => (CheckStatus::Ok, "RabbitMQ answers".to_owned()),
+        BrokerStatus::Blocked => (CheckStatus::Degraded, ALARM.to_owned()),
         BrokerStatus::Degraded(queues) => (
             CheckStatus::Degraded,
             format!(
-                "messages to some services are accepted, and delivered when their queue can be used: {queues}"
+                "some queues of RabbitMQ cannot be used, so their messages are delivered from PostgreSQL: {queues}"
             ),
         ),
         BrokerStatus::Disconnected(why) => (
             CheckStatus::Degraded,
-            format!("RabbitMQ does not answer: messages are accepted, and delivered when it does ({why})"),
+            format!("RabbitMQ does not answer, so messages are delivered from PostgreSQL ({why})"),
         ),
     };
     Check { name: "broker", status, detail }

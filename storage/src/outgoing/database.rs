@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use secrecy::{ExposeSecret as _, SecretString};
+use secrecy::ExposeSecret as _;
 
 use super::connection::Connection;
 use super::{Error, Table};
+use crate::ServerUrl;
 use crate::postgres::SetupError;
 use crate::postgres::connector::Connector;
 
@@ -20,8 +21,9 @@ enum Location {
 
 impl Database {
     /// Takes a URL of PostgreSQL or SQLite, or the path of a file. An error does not repeat the text, which may hold a password.
-    pub fn parse(url: &SecretString) -> Result<Self, String> {
-        let text = url.expose_secret();
+    pub fn parse(url: ServerUrl) -> Result<Self, String> {
+        let secret = url.get();
+        let text = secret.expose_secret();
         if !(text.starts_with("postgres") && text.contains("://")) {
             return Ok(Self(Location::Sqlite(sqlite_path(text)?.into())));
         }

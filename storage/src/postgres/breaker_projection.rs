@@ -10,7 +10,6 @@ use hub_core::breaker::Phase;
 use hub_core::id::ServiceName;
 use hub_core::port::{BreakerProjection, BreakerSnapshot, Clock, ProjectionError, StoreError};
 use hub_core::time::Timestamp;
-use secrecy::SecretString;
 use serde_json::{Value, json};
 
 use super::connector::Connector;
@@ -18,6 +17,7 @@ use super::pool::Pool;
 use super::pool_handle::PoolHandle;
 use super::row;
 use super::setup::SetupError;
+use crate::ServerUrl;
 use crate::projection_json::{probe as probe_of, settings};
 
 /// Keeps rows of a later state. Repairs rows of the same state.
@@ -54,7 +54,11 @@ impl PgBreakerProjection {
     ///
     /// # Errors
     /// [`SetupError::Url`].
-    pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
+    pub fn new(
+        url: impl Into<ServerUrl>,
+        generation: u64,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, SetupError> {
         let pool = Pool::new(Connector::new(url)?, 1, clock);
         let pool = PoolHandle::new(&Arc::new(pool), 1).for_projection();
         Ok(Self { pool, generation: generation.cast_signed(), written: AtomicI64::new(0) })

@@ -110,6 +110,7 @@ impl Parameters {
         }
         parameters.push_addresses(&decode("host", addresses)?);
         let mut repeated_hosts = Vec::new();
+        let query = if driver.is_empty() { keep_plus_signs(query) } else { query.to_owned() };
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             match &*name {
                 // SQLAlchemy writes `host=one:5432&host=two:5432`.
@@ -152,6 +153,13 @@ impl Parameters {
     fn take(&mut self, name: &str) -> Option<String> {
         self.0.extract_if(.., |(own, _)| own == name).last().map(|(_, value)| value)
     }
+}
+
+/// libpq takes `+` literally, unlike SQLAlchemy. In `options`, it can only mean the space between two arguments.
+fn keep_plus_signs(query: &str) -> String {
+    let escape =
+        |pair: &str| if pair.starts_with("options") { pair.to_owned() } else { pair.replace('+', "%2B") };
+    query.split('&').map(escape).collect::<Vec<_>>().join("&")
 }
 
 fn decode(name: &str, text: &str) -> Result<String, String> {
@@ -216,6 +224,15 @@ fn connect_options(host: &Parameters, common: &[(String, String)]) -> Result<PgC
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plus_sign_in_a_password_means_what_it_does_for_the_program_that_wrote_the_url() {
+        let value = |url, name| Parameters::parse(url).unwrap().take(name).unwrap();
+
+        assert_eq!(value("postgres://db?password=a+b", "password"), "a+b");
+        assert_eq!(value("postgresql+psycopg://db?password=a+b", "password"), "a b");
+        assert_eq!(value("postgres://db?options=-c+search_path%3Dhub", "options"), "-c search_path=hub");
+    }
 
     fn parse(text: &str) -> DatabaseUrl {
         DatabaseUrl::parse_with_env(text, |_| None).unwrap()

@@ -4,11 +4,13 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::control::Marker;
+use hub_core::id::MessageId;
 use hub_core::port::{MarkerStatus, MarkerStore, StoreError};
 use hub_core::time::Timestamp;
 
 use super::error::PgError;
 use super::inner::Inner;
+use super::pool_handle::PoolHandle;
 use super::row;
 use super::store::Store;
 
@@ -23,26 +25,42 @@ const FIND: &str = "SELECT CASE WHEN NOT EXISTS (SELECT FROM markers WHERE write
 /// A sum, because a write may commit after one with a later time.
 const CHANGE_TOKEN: &str = "SELECT coalesce(sum(hub_millis(touched_at)) % 1e18, 0)::int8 + hub_millis(pg_postmaster_start_time()) FROM backlog";
 
+/// A standby, which may still get the messages, refuses the row lock.
+const MISSING_MESSAGES: &str = "SELECT w.id FROM unnest($1::uuid[]) AS w(id) \
+     WHERE NOT EXISTS (SELECT FROM messages m WHERE m.id = ANY (ARRAY[w.id]) FOR KEY SHARE)";
+
 const PRIMARY_SINCE: &str =
     "SELECT hub_millis(primary_since) AS since FROM servers WHERE started_at = pg_postmaster_start_time()";
 
-pub(super) async fn find(inner: &Inner, marker: Marker, deadline: Instant) -> Result<MarkerStatus, PgError> {
+pub(super) async fn find(
+    pool: &PoolHandle,
+    marker: Marker,
+    deadline: Instant,
+) -> Result<MarkerStatus, PgError> {
     let query = || sqlx::query(FIND).bind(marker.writer).bind(marker.sequence.cast_signed());
-    let rows = inner.work.read("looking for a marker", deadline, query).await?;
+    let rows = pool.read("looking for a marker", deadline, query).await?;
     let row = rows.first().ok_or_else(|| PgError::Blocked("the server is a standby".to_owned()))?;
 
     Ok(row::optional_time(row, "missing_since")?
         .map_or(MarkerStatus::Present, |since| MarkerStatus::Missing { since }))
 }
 
-/// Whether the database may have lost writes that the control state does not know of yet.
-pub(super) async fn may_be_rewound(inner: &Inner, deadline: Instant) -> bool {
+async fn primary_since(inner: &Inner, deadline: Instant) -> Result<Option<Timestamp>, PgError> {
+    let rows = inner.work.read("looking for a failover", deadline, || sqlx::query(PRIMARY_SINCE)).await?;
+    rows.first().map(|row| row::time(row, "since")).transpose()
+}
+
+/// Whether the database may have lost writes about this message that the control state does not know of. Every failover can lose
+/// those after the last marker, and a restart looks the same.
+pub(super) async fn may_lack_writes(inner: &Inner, message: MessageId, deadline: Instant) -> bool {
     let Some(marker) = inner.ports.control.as_ref().and_then(|control| control.marker()) else {
         return false;
     };
 
-    match find(inner, marker, deadline).await {
-        Ok(status) => status != MarkerStatus::Present,
+    match tokio::try_join!(find(&inner.work, marker, deadline), primary_since(inner, deadline)) {
+        Ok((status, since)) => {
+            status != MarkerStatus::Present || since.is_none_or(|since| message.time() <= since)
+        }
         Err(error) => {
             tracing::debug!(%error, "cannot tell whether the database has lost writes");
             true
@@ -70,18 +88,37 @@ impl MarkerStore for Store {
             .bind(previous.map(|previous| previous.writer))
             .bind(previous.map(|previous| previous.sequence.cast_signed()))
             .bind(now.as_millis());
-        Ok(!inner.work.write("writing a marker", deadline, query).await?.is_empty())
+        let pool = if previous.is_some() { &inner.work } else { &inner.work.accepting_loss() };
+        Ok(!pool.write("writing a marker", deadline, query).await?.is_empty())
     }
 
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError> {
-        find(self.inner(), marker, deadline).await.map_err(PgError::into_read_error)
+        let pool = &self.inner().work;
+        match find(pool, marker, deadline).await {
+            Ok(MarkerStatus::Missing { .. }) | Err(PgError::Unreachable(_)) => {
+                find(&pool.accepting_loss(), marker, deadline).await
+            }
+            found => found,
+        }
+        .map_err(PgError::into_read_error)
+    }
+
+    async fn missing_messages(
+        &self,
+        ids: &[MessageId],
+        deadline: Instant,
+    ) -> Result<Vec<MessageId>, StoreError> {
+        let ids: Vec<_> = ids.iter().map(|id| id.0).collect();
+        let pool = self.inner().work.accepting_loss();
+        let rows = pool
+            .read("looking for lost messages", deadline, || sqlx::query(MISSING_MESSAGES).bind(&ids))
+            .await;
+        rows.and_then(|rows| rows.iter().map(|row| row::message_id(row, "id")).collect())
+            .map_err(PgError::into_read_error)
     }
 
     async fn primary_since(&self, deadline: Instant) -> Result<Option<Timestamp>, StoreError> {
-        let rows =
-            self.inner().work.read("looking for a failover", deadline, || sqlx::query(PRIMARY_SINCE)).await;
-        rows.and_then(|rows| rows.first().map(|row| row::time(row, "since")).transpose())
-            .map_err(PgError::into_read_error)
+        primary_since(self.inner(), deadline).await.map_err(PgError::into_read_error)
     }
 
     async fn change_token(&self, deadline: Instant) -> Result<i64, StoreError> {

@@ -32,10 +32,21 @@ pub(super) static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| {
     migrator
 });
 
-/// The tables that the migrations create.
-pub(super) fn table_names() -> Vec<&'static str> {
-    let lines = FILES.iter().flat_map(|(_, _, text)| text.lines());
-    lines.filter_map(|line| line.strip_prefix("CREATE TABLE ")?.split(' ').next()).collect()
+/// What is installed after the migrations.
+const ADDITIONS: [&str; 3] = [
+    include_str!("sql/ordering_schema.sql"),
+    include_str!("../../../migrations/postgres-additions/v0_4.sql"),
+    include_str!("sql/views.sql"),
+];
+
+/// The tables, indexes, sequences and views of the hub. Within a schema, they all need different names.
+pub(super) fn relation_names() -> Vec<&'static str> {
+    let name = |line: &'static str| {
+        let words = line.strip_prefix("CREATE ")?.split(' ');
+        words.skip_while(|word| !["TABLE", "INDEX", "SEQUENCE", "VIEW"].contains(word)).nth(1)
+    };
+    let scripts = FILES.iter().map(|(_, _, text)| *text).chain(ADDITIONS);
+    scripts.flat_map(str::lines).filter_map(name).collect()
 }
 
 #[cfg(test)]

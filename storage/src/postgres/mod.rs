@@ -56,6 +56,7 @@ mod schema_change;
 mod schema_v0_3;
 mod schema_v0_4;
 mod scratch;
+mod server_state;
 mod service;
 mod session;
 mod settle;

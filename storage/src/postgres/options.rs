@@ -6,7 +6,6 @@ use std::time::Duration;
 use hub_core::id::NodeId;
 use hub_core::port::{BacklogLimits, Clock, ControlReader, DeliverySlots, IdSource};
 use hub_core::reloadable::Reloadable;
-use secrecy::SecretString;
 
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
@@ -25,13 +24,14 @@ use super::signals::Signals;
 use super::store::Store;
 use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
+use crate::ServerUrl;
 use crate::fair_queue::SharedFairQueue;
 
 /// Settings of the store.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `postgres://user:password@host:port/database?sslmode=…`
-    pub url: SecretString,
+    pub url: ServerUrl,
     /// Maximum number of connections of this node, at least 4; default 16. A quarter of them serves reads.
     pub connections: u32,
     /// Maximum number of concurrent flushes, 1 to 8; default 4.
@@ -64,9 +64,9 @@ pub struct Ports {
 impl Options {
     /// The default settings for this database.
     #[must_use]
-    pub fn new(url: SecretString) -> Self {
+    pub fn new(url: impl Into<ServerUrl>) -> Self {
         Self {
-            url,
+            url: url.into(),
             connections: 16,
             flushers: 4,
             backlog: BacklogLimits::default().into(),
@@ -81,7 +81,7 @@ impl Options {
     /// # Errors
     /// [`SetupError::Url`].
     pub fn build(self, ports: Ports) -> Result<(Service, Store), SetupError> {
-        let connector = Connector::new(&self.url)?;
+        let connector = Connector::new(self.url.clone())?.with_control(ports.control.clone());
         let connections = self.connections.max(4);
         let reads = (connections / 4).max(1);
         // Where this process keeps its own counters.

@@ -1,6 +1,6 @@
 //! What the broker needs from the rows: which messages to publish, and claims on consumed ones.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::id::{MessageId, ServiceName};
@@ -105,6 +105,11 @@ impl OutboxStore for Store {
             rows.iter().map(|row| row::service(row, "target")).collect::<Result<Vec<_>, PgError>>()
         };
         read.await.map_err(PgError::into_read_error)
+    }
+
+    async fn oldest_due(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError> {
+        let inner = self.inner();
+        claim::queue_delays(inner, inner.default_deadline()).await.map_err(PgError::into_read_error)
     }
 
     async fn park(&self, ids: Vec<MessageId>) -> Result<(), StoreError> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use hub_core::control::Marker;
 use hub_core::port::Clock;
 use parking_lot::Mutex;
 use sqlx::{AssertSqlSafe, Executor, PgConnection};
@@ -34,6 +35,8 @@ const MIN_PURGE_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections are closed at about this age, one by one, so that a node that starts while the server is full gets its share.
 const MAX_LIFETIME: Duration = Duration::from_secs(300);
+/// A connection in use is checked for the newest marker this often, and at once if another leader has written that.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(super) struct Pool {
@@ -142,6 +145,8 @@ pub(super) struct PooledConnection {
     /// `None` if its session is dedicated.
     statement_host: Option<StatementHost>,
     purpose: Purpose,
+    /// The marker that its server was last found to have, and when.
+    verified: Option<(Marker, Instant)>,
     created_at: Instant,
     last_used: Instant,
     _count_guard: CountGuard,
@@ -200,6 +205,11 @@ impl Pool {
             counts: Arc::default(),
             wait_queue: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// An empty pool that also takes a server that has lost writes.
+    pub(super) fn accepting_loss(&self) -> Self {
+        Self::new(self.connector.accepting_loss(), 1, Arc::clone(&self.clock))
     }
 
     pub(super) fn now(&self) -> Instant {
@@ -273,7 +283,9 @@ impl Pool {
             let Some(pooled) = pooled else { continue };
 
             let started = self.now();
-            match pooled.prepare(purpose, transaction, deadline).await {
+            let ready =
+                async { self.verify(pooled, deadline).await?.prepare(purpose, transaction, deadline).await };
+            match ready.await {
                 Ok(pooled) => return Ok(pooled),
                 Err(error) => {
                     self.report_lost(started);
@@ -287,6 +299,28 @@ impl Pool {
                 }
             }
         }
+    }
+
+    /// The cluster may have moved to another server since the connection was made, and this one may still take writes.
+    async fn verify(
+        &self,
+        mut pooled: PooledConnection,
+        deadline: Instant,
+    ) -> Result<PooledConnection, PgError> {
+        let Some(marker) = self.connector.marker() else { return Ok(pooled) };
+        let now = self.now();
+        let is_verified = pooled.verified.is_some_and(|(found, at)| {
+            // Behind a pooler, the server can change while the marker stays the same.
+            let is_unchanged = found == marker && pooled.statement_host.is_none();
+            is_unchanged || (found.writer == marker.writer && now < at + VERIFY_INTERVAL)
+        });
+
+        if !is_verified {
+            let verifying = Box::pin(self.connector.verify(&mut pooled.connection, marker));
+            with_deadline("looking for the newest marker", deadline, verifying).await?;
+            pooled.verified = Some((marker, now));
+        }
+        Ok(pooled)
     }
 
     /// Queues for an idle connection, or for the right to make one.
@@ -342,6 +376,7 @@ impl Pool {
         }
         let started = self.now();
         let until = deadline.min(started + CONNECT_TIMEOUT);
+        let marker = self.connector.marker();
         let made = with_deadline("connecting", until, async {
             // Boxed: connections are rarely made, but each caller's future would have room for this.
             let mut connection = Box::pin(self.connector.connect()).await?;
@@ -352,6 +387,9 @@ impl Pool {
                     None
                 }
             };
+            if let Some(marker) = marker {
+                Box::pin(self.connector.verify(&mut connection, marker)).await?;
+            }
             let half = setup::has_unfinished_copy(&mut connection).await?;
             Ok((connection, statement_host, half))
         });
@@ -372,6 +410,7 @@ impl Pool {
                     in_transaction: false,
                     statement_host,
                     purpose: Purpose::Work,
+                    verified: marker.map(|marker| (marker, now)),
                     created_at: now,
                     last_used: now,
                     _count_guard: count_guard,

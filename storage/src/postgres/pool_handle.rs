@@ -57,6 +57,12 @@ impl PoolHandle {
         self
     }
 
+    /// A connection of its own, for the leader to record a loss while all others are refused. It is a new one, because an old one
+    /// may lead to a server that is behind although another is not.
+    pub(super) fn accepting_loss(&self) -> Self {
+        Self::new(&Arc::new(self.pool.accepting_loss()), 1)
+    }
+
     /// Uses the connections for a projection.
     #[must_use]
     pub(super) const fn for_projection(mut self) -> Self {

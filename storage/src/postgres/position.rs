@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use hub_core::time::Timestamp;
-use secrecy::SecretString;
 use sqlx::{Connection, PgConnection, Row};
 use uuid::Uuid;
 
 use super::connector::Connector;
 use super::setup::{self, SetupError};
+use crate::ServerUrl;
 
 const SELECT_DATABASE: &str = "SELECT id, current_setting('server_version') AS server, \
      round(extract(epoch FROM clock_timestamp()) * 1000)::bigint AS clock, pg_is_in_recovery() AS is_standby FROM database_id";
@@ -32,7 +32,7 @@ pub struct WalPosition {
 ///
 /// # Errors
 /// The database cannot report its position. This includes standbys.
-pub async fn position(url: &SecretString, deadline: Instant) -> Result<WalPosition, SetupError> {
+pub async fn position(url: impl Into<ServerUrl>, deadline: Instant) -> Result<WalPosition, SetupError> {
     let work = async |mut connection: PgConnection| {
         let found = query_position(&mut connection).await;
         // It does not matter whether the connection closes cleanly.

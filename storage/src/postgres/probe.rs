@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
 use hub_core::time::Timestamp;
-use secrecy::SecretString;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row};
 
 use super::connector::Connector;
@@ -13,10 +12,11 @@ use super::error::{PgError, execute_command};
 use super::session::{self, Isolation, Purpose, SessionKind};
 use super::setup::{self, SetupError};
 use super::{schema_v0_3, schema_v0_4, write_blockers};
+use crate::ServerUrl;
 
 /// The first query.
 const SERVER_INFO: &str = "SELECT current_setting('server_version') AS server, current_setting('server_version_num')::integer AS number, \
-     has_schema_privilege(current_schema(), 'CREATE') AS may_create, \
+     has_schema_privilege(current_schema(), 'CREATE') IS TRUE AS may_create, \
      pg_is_in_recovery() OR current_setting('transaction_read_only') = 'on' AS read_only, \
      (SELECT count(*) FROM pg_stat_replication) AS standbys, \
      current_setting('synchronous_standby_names') <> '' AS synchronous, current_setting('fsync') = 'on' AS fsync, \
@@ -64,7 +64,7 @@ pub struct Report {
 ///
 /// # Errors
 /// The database cannot be used.
-pub async fn probe(url: &SecretString, deadline: Instant) -> Result<Report, SetupError> {
+pub async fn probe(url: impl Into<ServerUrl>, deadline: Instant) -> Result<Report, SetupError> {
     let connector = Connector::new(url)?;
     let work = async |mut connection: PgConnection| {
         let session = setup::check_pooler(&connector, &mut connection).await?;

@@ -68,7 +68,7 @@ async fn verified_state(inner: &Inner, control: &dyn ControlReader, deadline: In
         state.inspect_err(|error| tracing::debug!(%error, "messages of sagas wait for a quorum")).ok()?;
     let Some(marker) = state.database.marker else { return Some(state) };
 
-    let status = markers::find(inner, marker, deadline).await;
+    let status = markers::find(&inner.work, marker, deadline).await;
     let status = status
         .inspect_err(|error| tracing::debug!(%error, "messages of sagas wait for the database"))
         .ok()?;

@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use secrecy::SecretString;
 use sqlx::migrate::MigrateError;
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
 use uuid::Uuid;
 
 use super::connector::Connector;
 use super::error::PREPARED_STATEMENT_CODES;
-use super::migrations::{MIGRATIONS, table_names};
+use super::migrations::{MIGRATIONS, relation_names};
 use super::session::{self, SessionKind};
 use super::{partition_functions, schema_v0_3, schema_v0_4, views};
+use crate::ServerUrl;
 use crate::copy::Origin;
 
 /// The oldest version that works, and the oldest one without a warning.
@@ -34,6 +34,11 @@ pub(super) const CAN_CREATE_PARTITIONS: &str = "SELECT coalesce((SELECT p.prosec
 /// What to do if they cannot.
 pub(super) const PARTITION_RIGHTS_HINT: &str =
     "the user may not create upcoming partitions: run `message-hub migrate` as the owner of the tables";
+
+pub(super) const ADVANCE_SEQUENCES: &str = include_str!("sql/advance_sequences.sql");
+
+/// The hub numbers its migrations from 1. The tools of sqlx use the date and time.
+const MAX_MIGRATION: i64 = 10_000_000;
 
 /// Why a database cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +90,11 @@ pub enum SetupError {
     /// Another program has created tables with names that the hub needs.
     #[error("the database already has tables of another program: {}. Nothing was changed", .0.join(", "))]
     ForeignTables(Vec<String>),
+    /// There is nowhere to create tables.
+    #[error(
+        "no schema of the search_path ({0}) exists and may be used by this user: create one, or grant USAGE on it"
+    )]
+    NoSchema(String),
     /// The copy of an embedded store into this database is not finished.
     #[error("a copy of an embedded store into the database is not finished")]
     UnfinishedCopy,
@@ -127,7 +137,7 @@ pub struct PreparedDatabase {
 ///
 /// # Errors
 /// See [`SetupError`]. Unless the error [is final](SetupError::is_permanent), the call may be repeated.
-pub async fn prepare(url: &SecretString, deadline: Instant) -> Result<PreparedDatabase, SetupError> {
+pub async fn prepare(url: impl Into<ServerUrl>, deadline: Instant) -> Result<PreparedDatabase, SetupError> {
     let connector = Connector::new(url)?;
     let work = async |mut connection: PgConnection| {
         check_pooler(&connector, &mut connection).await?;
@@ -219,6 +229,8 @@ pub(super) async fn prepare_connection(
         Err(error @ SetupError::Denied(_)) => return Err(error),
         Err(error) => tracing::warn!(%error, "partitions could not be created"),
     }
+    connection.execute(ADVANCE_SEQUENCES).await.map_err(setup_error)?;
+
     let outdated = number < RECOMMENDED_VERSION;
     if outdated {
         tracing::warn!(%server, "PostgreSQL 15 or newer is recommended");
@@ -294,6 +306,8 @@ fn latest_migration() -> i64 {
 
 /// Returns how many migrations the database lacks, if they can be applied.
 pub(super) async fn pending_migrations(connection: &mut PgConnection) -> Result<usize, SetupError> {
+    check_schema(connection).await?;
+
     // In this order: a hub that migrates meanwhile commits its tables together with their migration.
     let tables = existing_tables(connection).await?;
     let before = applied_migrations(connection).await?;
@@ -306,26 +320,38 @@ pub(super) async fn pending_migrations(connection: &mut PgConnection) -> Result<
     Ok(MIGRATIONS.iter().filter(|migration| !before.contains(&migration.version)).count())
 }
 
-/// Returns which of the tables that the migrations create exist.
+async fn check_schema(connection: &mut PgConnection) -> Result<(), SetupError> {
+    let unusable_path = "SELECT current_setting('search_path') WHERE current_schema() IS NULL";
+    let found = sqlx::query_scalar(unusable_path).fetch_optional(connection).await.map_err(setup_error)?;
+    found.map_or(Ok(()), |path| Err(SetupError::NoSchema(path)))
+}
+
+/// Returns which of the names that the hub needs are taken.
 async fn existing_tables(connection: &mut PgConnection) -> Result<Vec<String>, SetupError> {
     let existing = "SELECT c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
          WHERE n.nspname = current_schema() AND c.relname = ANY ($1) ORDER BY 1";
-    sqlx::query_scalar(existing).bind(table_names()).fetch_all(connection).await.map_err(setup_error)
+    sqlx::query_scalar(existing).bind(relation_names()).fetch_all(connection).await.map_err(setup_error)
 }
 
 /// Returns the versions of the applied migrations.
 async fn applied_migrations(connection: &mut PgConnection) -> Result<Vec<i64>, SetupError> {
-    let has_table: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
-        .fetch_one(&mut *connection)
-        .await
-        .map_err(setup_error)?;
-    if !has_table {
-        return Ok(Vec::new());
+    let table = "SELECT n.nspname = current_schema() FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+         WHERE c.oid = to_regclass('_sqlx_migrations')";
+    let found = sqlx::query_scalar(table).fetch_optional(&mut *connection).await.map_err(setup_error)?;
+    let Some(is_in_own_schema) = found else { return Ok(Vec::new()) };
+
+    let applied = "SELECT version, to_regproc('hub_id_at') IS NOT NULL FROM _sqlx_migrations WHERE success ORDER BY version";
+    let applied: Vec<(i64, bool)> =
+        sqlx::query_as(applied).fetch_all(connection).await.map_err(setup_error)?;
+
+    // Every program that uses sqlx has a table of this name.
+    if applied.iter().all(|(version, has_hub_schema)| *has_hub_schema && *version <= MAX_MIGRATION) {
+        Ok(applied.into_iter().map(|(version, _)| version).collect())
+    } else if is_in_own_schema {
+        Err(SetupError::ForeignTables(vec!["_sqlx_migrations".to_owned()]))
+    } else {
+        Ok(Vec::new())
     }
-    sqlx::query_scalar("SELECT version FROM _sqlx_migrations WHERE success ORDER BY version")
-        .fetch_all(connection)
-        .await
-        .map_err(setup_error)
 }
 
 fn connect_error(address: &str, error: &sqlx::Error) -> SetupError {
@@ -341,6 +367,8 @@ fn connect_error(address: &str, error: &sqlx::Error) -> SetupError {
 pub(super) fn setup_error(error: sqlx::Error) -> SetupError {
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
     match code.as_str() {
+        // A table, function or type of this name exists.
+        "42P07" | "42723" | "42710" => SetupError::MigrationMismatch(error.to_string()),
         "42501" => SetupError::Denied(error.to_string()),
         code if PREPARED_STATEMENT_CODES.contains(&code) => SetupError::PreparedStatements(error.to_string()),
         _ => SetupError::Failed(error.to_string()),

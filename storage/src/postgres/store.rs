@@ -127,7 +127,7 @@ impl MessageStore for Store {
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         Ok(match commands::cancel(&self.inner, id, deadline).await? {
             CancelOutcome::Cancelled { may_have_arrived: false } => CancelOutcome::Cancelled {
-                may_have_arrived: markers::may_be_rewound(&self.inner, deadline).await,
+                may_have_arrived: markers::may_lack_writes(&self.inner, id, deadline).await,
             },
             outcome => outcome,
         })

@@ -9,7 +9,6 @@ use hub_core::port::{Clock, ProjectionError, StoreError, TransactionProjection a
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Branch, BranchEnd, Decision, Transaction, TransactionId, Vote};
 use parking_lot::Mutex;
-use secrecy::SecretString;
 use serde_json::{Value, json};
 use sqlx::Postgres;
 use sqlx::postgres::PgArguments;
@@ -22,6 +21,7 @@ use super::pool_handle::PoolHandle;
 use super::row::{self, millis};
 use super::setup::SetupError;
 use super::text;
+use crate::ServerUrl;
 
 /// Keeps rows of a later state. Repairs rows of the same state.
 const UPSERT: &str = "INSERT INTO transactions AS c (id, status, participants, messages, outcome, reason, created_at, expires_at, \
@@ -79,7 +79,11 @@ impl PgTransactionProjection {
     ///
     /// # Errors
     /// [`SetupError::Url`].
-    pub fn new(url: &SecretString, generation: u64, clock: Arc<dyn Clock>) -> Result<Self, SetupError> {
+    pub fn new(
+        url: impl Into<ServerUrl>,
+        generation: u64,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, SetupError> {
         let pool = Pool::new(Connector::new(url)?, 1, clock);
         let pool = PoolHandle::new(&Arc::new(pool), 1).for_projection();
         Ok(Self { pool, generation: generation.cast_signed(), sentinel: Mutex::default() })

@@ -69,6 +69,12 @@ impl Admin {
         diagnostics::check_retention(&self.options, &self.connection, request_id).await
     }
 
+    /// Whether the broker has blocked this connection because of an alarm. It does so only after a write.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.connection.status().blocked()
+    }
+
     /// The command that shows which policies apply to the hub's queues. The broker does not tell its clients.
     #[must_use]
     pub fn policies_command(&self) -> String {

@@ -1,10 +1,12 @@
 //! State shared by the parts of the RabbitMQ client, and the handle through which the store publishes.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use super::envelope::{Envelope, MessageBatch, Payload};
@@ -31,6 +33,8 @@ pub(super) struct Shared {
     pub(super) health: Health,
     pub(super) buffers: PrefetchBuffers,
     pub(super) signals: Signals,
+    /// The targets with messages that the broker should have brought by now.
+    pub(super) overdue: Mutex<HashSet<ServiceName>>,
     /// Wakes the sweeper: there may be parked rows to publish.
     pub(super) refill: Notify,
     envelopes: mpsc::UnboundedSender<Envelope>,
@@ -63,6 +67,7 @@ impl Shared {
         }
         match (is_connected, self.health.queue_problems()) {
             (false, _) => BrokerStatus::Disconnected("it has not been reached yet".to_owned()),
+            (true, _) if self.metrics.blocked.get() == 1 => BrokerStatus::Blocked,
             (true, Some(queues)) => BrokerStatus::Degraded(queues),
             (true, None) => BrokerStatus::Healthy,
         }
@@ -150,6 +155,7 @@ impl Broker {
             metrics,
             buffers,
             signals: Signals::default(),
+            overdue: Mutex::default(),
             refill: Notify::new(),
             envelopes,
             dead_letters,
@@ -175,6 +181,8 @@ impl Broker {
 pub enum BrokerStatus {
     /// It works.
     Healthy,
+    /// It takes nothing, because one of its nodes has a memory or disk alarm.
+    Blocked,
     /// Some queues cannot be used; says which, and why.
     Degraded(String),
     /// There is no connection, or none that lasts; says why.

@@ -49,6 +49,10 @@ impl Health {
         tells.then(|| reason.clone())
     }
 
+    pub(super) fn is_unusable(&self, queue: &str) -> bool {
+        self.0.lock().unusable.contains_key(queue)
+    }
+
     /// Which queues cannot be used, and why.
     pub(super) fn queue_problems(&self) -> Option<String> {
         let state = self.0.lock();

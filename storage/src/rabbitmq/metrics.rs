@@ -26,6 +26,7 @@ pub(super) struct Metrics {
     pub(super) dead_letters_dropped: IntCounter,
     pub(super) consumed: IntCounter,
     pub(super) acknowledged: IntCounter,
+    pub(super) fallback_claims: IntCounter,
     pub(super) stale: IntCounter,
     pub(super) parked: IntCounter,
     pub(super) consumers: IntGauge,
@@ -93,6 +94,10 @@ impl Metrics {
             )?,
             consumed: registrar.counter("consumed_total", "Messages received from RabbitMQ")?,
             acknowledged: registrar.counter("acknowledged_total", "Messages acknowledged to RabbitMQ")?,
+            fallback_claims: registrar.counter(
+                "fallback_claims_total",
+                "Messages claimed from PostgreSQL because RabbitMQ had not brought them",
+            )?,
             stale: registrar.counter("stale_total", "Messages received that no longer need delivery")?,
             parked: registrar.counter(
                 "parked_total",

@@ -6,7 +6,7 @@
 //! messages in the broker; `consumers` take it off the queue and put it in a buffer (`prefetch`); the dispatcher asks [`Queue`]
 //! for it, which claims its row; once its attempt is settled, it is acknowledged. Nothing is ever returned to the broker: a
 //! message that cannot be delivered now is *parked* in its row, and `sweeper` publishes it again, as it does with messages that
-//! the broker has lost.
+//! the broker has lost. While the broker does not carry ids, the queue claims from the store (`fallback`).
 //!
 //! Build them in this order: [`Options::build`], the store with [`Broker::publisher_handle`], [`Broker::attach`]; run the
 //! [`Service`].
@@ -21,6 +21,7 @@ mod declarer;
 mod diagnostics;
 mod envelope;
 mod error;
+mod fallback;
 mod flow_control;
 mod health;
 #[cfg(feature = "suite")]

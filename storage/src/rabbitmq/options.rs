@@ -6,7 +6,7 @@ use std::time::Duration;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::{Clock, DeliveryQueue, IdSource};
 use lapin::uri::AMQPUri;
-use secrecy::{ExposeSecret, SecretString};
+use secrecy::ExposeSecret as _;
 use url::{Host, Url};
 
 use super::broker::Broker;
@@ -16,12 +16,13 @@ use super::outbox_store::OutboxStore;
 use super::queue::Queue;
 use super::queue_name::Prefix;
 use super::service::Service;
+use crate::ServerUrl;
 
 /// Settings of the RabbitMQ client.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `amqp://user:password@host:5672/vhost`, or `amqps://` for TLS. Never logged.
-    pub url: SecretString,
+    pub url: ServerUrl,
     /// Certificate authorities (PEM) trusted for the broker's certificate, in addition to the public ones.
     pub authorities: Option<String>,
     /// The first part of the names of all queues.
@@ -42,9 +43,9 @@ pub struct Options {
 impl Options {
     /// The default settings.
     #[must_use]
-    pub const fn new(url: SecretString, prefix: Prefix) -> Self {
+    pub fn new(url: impl Into<ServerUrl>, prefix: Prefix) -> Self {
         Self {
-            url,
+            url: url.into(),
             authorities: None,
             prefix,
             window: 2_000,
@@ -56,9 +57,10 @@ impl Options {
 
     /// The parsed URL, with the default heartbeat unless it sets one.
     pub(super) fn uri(&self) -> Result<AMQPUri, Error> {
-        let mut uri: AMQPUri = self.url.expose_secret().parse().map_err(Error::Url)?;
+        let url = self.url.get();
+        let mut uri: AMQPUri = url.expose_secret().parse().map_err(Error::Url)?;
         // The client library ignores an address in brackets and uses localhost instead.
-        let host = Url::parse(self.url.expose_secret()).ok();
+        let host = Url::parse(url.expose_secret()).ok();
         if let Some(Host::Ipv6(address)) = host.as_ref().and_then(Url::host) {
             uri.authority.host = address.to_string();
         }

@@ -53,6 +53,9 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Returns those of these targets that have parked rows that are due.
     async fn targets_with_parked(&self, targets: Vec<ServiceName>) -> Result<Vec<ServiceName>, StoreError>;
 
+    /// For each target with due rows, how long the oldest has been due.
+    async fn oldest_due(&self) -> Result<Vec<(ServiceName, Duration)>, StoreError>;
+
     /// Parks rows that are not claimed.
     async fn park(&self, ids: Vec<MessageId>) -> Result<(), StoreError>;
 

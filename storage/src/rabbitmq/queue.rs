@@ -70,6 +70,64 @@ impl Queue {
         (wanted, taken)
     }
 
+    /// Claims messages that this node has already received, without waiting for more. Those that are not due, already claimed
+    /// or ended are acknowledged and dropped.
+    async fn claim_received(
+        &self,
+        wants: &[FreeSlots],
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        let (wanted, mut taken) = self.take(wants);
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let claimed = match self.rows.claim_by_id(wanted, FreeSlots::total_bytes(wants), deadline).await {
+            Ok(claimed) => claimed,
+            Err(error) => {
+                self.put_back(taken);
+                return Err(error);
+            }
+        };
+        let shared = &self.shared;
+        for one in &claimed {
+            if let Some(TakenMessage { target, tag, .. }) = taken.remove(&one.claim.message) {
+                let old = shared.buffers.mark_claimed(&one.claim, &target, Some(tag));
+                shared.acknowledge(old);
+            }
+        }
+
+        let truncated = FreeSlots::truncated(wants, &claimed);
+        let (left, stale) = taken.into_iter().partition(|(_, one)| truncated.contains(&one.target));
+        self.put_back(left);
+        for (_, TakenMessage { target, tag, .. }) in stale {
+            shared.metrics.stale.inc();
+            shared.acknowledge([tag]);
+            if shared.buffers.waiting(&target) > 0 {
+                shared.signals.notify_due(&target);
+            }
+        }
+        Ok(claimed)
+    }
+
+    /// The broker's copies of these messages are dropped when they arrive.
+    async fn claim_from_store(
+        &self,
+        wants: Vec<FreeSlots>,
+        deadline: Instant,
+    ) -> Result<Vec<Claimed>, StoreError> {
+        if wants.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let claimed = self.store.claim(wants, deadline).await?;
+        for one in &claimed {
+            let old = self.shared.buffers.mark_claimed(&one.claim, &one.message.target, None);
+            self.shared.acknowledge(old);
+            self.shared.metrics.fallback_claims.inc();
+        }
+        Ok(claimed)
+    }
+
     fn put_back(&self, taken: HashMap<MessageId, TakenMessage>) {
         let now = self.shared.now();
         for one in taken.into_values() {
@@ -86,37 +144,28 @@ impl DeliveryQueue for Queue {
         self.shared.signals.next().await
     }
 
-    /// Claims messages that this node has already received, without waiting for more. Those that are not due, already claimed
-    /// or ended are acknowledged and dropped.
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        let (wanted, mut taken) = self.take(&wants);
-        if wanted.is_empty() {
-            return Ok(Vec::new());
-        }
-        let claimed = match self.rows.claim_by_id(wanted, FreeSlots::total_bytes(&wants), deadline).await {
-            Ok(claimed) => claimed,
-            Err(error) => {
-                self.put_back(taken);
-                return Err(error);
-            }
-        };
         let shared = &self.shared;
-        for one in &claimed {
-            if let Some(TakenMessage { target, tag, .. }) = taken.remove(&one.claim.message) {
-                let old = shared.buffers.mark_claimed(&one.claim, &target, Some(tag));
-                shared.acknowledge(old);
+        let mut from_store = Vec::new();
+        for want in wants.iter().filter(|want| shared.needs_fallback(&want.target)) {
+            if shared.buffers.waiting(&want.target) == 0 {
+                from_store.push(want.clone());
+            } else {
+                // The store may have more than the buffer.
+                shared.signals.notify_due(&want.target);
             }
         }
 
-        let truncated = FreeSlots::truncated(&wants, &claimed);
-        let (left, stale) = taken.into_iter().partition(|(_, one)| truncated.contains(&one.target));
-        self.put_back(left);
-        for (_, TakenMessage { target, tag, .. }) in stale {
-            shared.metrics.stale.inc();
-            shared.acknowledge([tag]);
-            if shared.buffers.waiting(&target) > 0 {
-                shared.signals.notify_due(&target);
-            }
+        // This also subscribes to the queues of all targets, so that deliveries return to the broker.
+        let mut claimed = self.claim_received(&wants, deadline).await?;
+
+        // An id may have arrived in between.
+        from_store.retain(|want| claimed.iter().all(|one| one.message.target != want.target));
+        match self.claim_from_store(from_store, deadline).await {
+            Ok(more) => claimed.extend(more),
+            Err(error) if claimed.is_empty() => return Err(error),
+            // The first claims exist, and must be used. The next poll asks for the rest again.
+            Err(error) => tracing::warn!(%error, "cannot claim the messages that RabbitMQ has not brought"),
         }
         Ok(claimed)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use hub_core::backoff::Backoff;
 use hub_core::port::{DeliveryQueue, QueueSignal};
 use lapin::Connection;
+use lapin::uri::AMQPUri;
 use tokio_util::sync::CancellationToken;
 
 use super::broker::{Receivers, Shared};
@@ -15,6 +16,7 @@ use super::cancel_safe::CancelSafeOp;
 use super::connection;
 use super::consumers::Consumers;
 use super::error::{Error, chain};
+use super::fallback;
 use super::outbox_store::OutboxStore;
 use super::parking::Parker;
 use super::publisher::Publisher;
@@ -76,6 +78,7 @@ impl Service {
     pub async fn run(mut self, drain: CancellationToken, stop: CancellationToken) {
         let shared = Arc::clone(&self.shared);
         let store = Arc::clone(&self.store);
+        let rows = Arc::clone(&self.sweeper.rows);
         let signals = async {
             loop {
                 let signal = store.next().await;
@@ -88,6 +91,7 @@ impl Service {
         };
         tokio::select! {
             () = signals => {}
+            () = fallback::watch(&shared, &*rows) => {}
             () = self.supervise(&drain, &stop) => {}
         }
     }
@@ -102,11 +106,15 @@ impl Service {
             shared.metrics.on_disconnect();
             let Err(error) = ended else { return };
             shared.health.record_disconnect(&error, shared.now());
+            if matches!(error, Error::Credentials(_) | Error::VirtualHost(_)) {
+                shared.options.url.reload(|url| url.parse::<AMQPUri>().ok()).await;
+            }
+
             if shared.now().saturating_duration_since(started) >= BACKOFF_RESET_AFTER {
                 backoff.reset();
             }
             if backoff.is_first() {
-                tracing::warn!(error = %chain(&error), "no connection to RabbitMQ; messages are still accepted");
+                tracing::warn!(error = %chain(&error), "no connection to RabbitMQ; delivering from PostgreSQL meanwhile");
             } else {
                 tracing::debug!(error = %chain(&error), "no connection to RabbitMQ");
             }

@@ -45,6 +45,11 @@ impl CacheClient {
         self.router.reconnect()
     }
 
+    /// See [`Router::reload_url`].
+    pub(super) async fn reload_url(&self) {
+        self.router.reload_url().await;
+    }
+
     /// The prefix of all keys.
     pub(super) fn namespace(&self) -> &str {
         &self.namespace

@@ -22,7 +22,9 @@ pub enum ClientError {
     )]
     Permission(String),
     /// It does not accept writes.
-    #[error("it is a read-only replica: name the primary in REDIS_URL")]
+    #[error(
+        "it is a read-only replica: name the primary in REDIS_URL, by an address that follows a failover"
+    )]
     ReadOnly,
     /// It is out of memory and evicts nothing.
     #[error("its memory is full: raise maxmemory, or set maxmemory-policy to one that evicts")]

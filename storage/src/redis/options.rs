@@ -9,6 +9,7 @@ use super::client::CacheClient;
 use super::endpoint::Endpoint;
 use super::error::ClientError;
 use super::service::{Handle, Service, build};
+use crate::ServerUrl;
 use crate::memory::LocalCache;
 
 /// The address of the cache, and how long to wait for it.
@@ -16,6 +17,8 @@ use crate::memory::LocalCache;
 pub struct Options {
     /// The Redis server.
     pub endpoint: Endpoint,
+    /// The URL of the endpoint, to read it again if the login is refused.
+    pub url: Option<ServerUrl>,
     /// The prefix of all keys; each cluster has its own.
     pub namespace: String,
     /// Part of the keys of messages, so that messages cached before a recovery or a restore are not shown afterwards. The
@@ -41,7 +44,14 @@ impl Options {
     /// The default settings.
     #[must_use]
     pub fn new(endpoint: Endpoint, namespace: String) -> Self {
-        Self { endpoint, namespace, generation: 0, timeout: Duration::from_millis(100), authorities: None }
+        Self {
+            endpoint,
+            url: None,
+            namespace,
+            generation: 0,
+            timeout: Duration::from_millis(100),
+            authorities: None,
+        }
     }
 
     /// Creates the service to run, and the handle for requests. Nothing is connected yet: this node decides by itself until

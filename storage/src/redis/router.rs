@@ -8,8 +8,10 @@ use redis::{
     Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisFuture, RedisResult, TlsCertificates, Value,
 };
 
+use super::endpoint::Endpoint;
 use super::error::ClientError;
 use super::options::Options;
+use crate::ServerUrl;
 
 /// Time limit for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +20,8 @@ const MAX_PENDING_COMMANDS: usize = 1_024;
 
 /// One connection that many callers share; it is set up again when it breaks.
 pub(super) struct Router {
-    info: ConnectionInfo,
+    url: Option<ServerUrl>,
+    info: RwLock<ConnectionInfo>,
     authorities: Option<Vec<u8>>,
     config: ConnectionManagerConfig,
     state: RwLock<RouterState>,
@@ -55,7 +58,7 @@ impl Router {
         let manager = connect(info.clone(), authorities.as_ref(), &config)?;
         let state =
             RwLock::new(RouterState { manager, moved_to: None, follows_redirect: false, importing: None });
-        Ok(Self { info, authorities, config, state })
+        Ok(Self { url: options.url.clone(), info: RwLock::new(info), authorities, config, state })
     }
 
     pub(super) fn manager(&self) -> ConnectionManager {
@@ -76,6 +79,15 @@ impl Router {
         };
         state.importing = Some((address.to_owned(), manager.clone()));
         Ok(Connection { manager, needs_asking: true })
+    }
+
+    /// Reads the URL's file again, for the next connection.
+    pub(super) async fn reload_url(&self) {
+        if let Some(url) = &self.url
+            && let Some(endpoint) = url.reload(|url| Endpoint::parse(url).ok()).await
+        {
+            *self.info.write() = endpoint.info();
+        }
     }
 
     /// Replaces the connection: one that broke unnoticed, or was refused once, does not recover by itself. In a Redis
@@ -103,7 +115,7 @@ impl Router {
     }
 
     fn connect(&self, address: Option<&str>) -> RedisResult<ConnectionManager> {
-        let info = self.info.clone();
+        let info = self.info.read().clone();
         let addr = address.and_then(|address| parse_address(info.addr(), address));
         let info = match addr {
             Some(addr) => info.set_addr(addr),

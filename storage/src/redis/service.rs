@@ -125,6 +125,9 @@ impl Inner {
         loop {
             while let Err(error) = self.client.health_check(HEALTH_CHECK_TIMEOUT).await {
                 self.fall_back(&error);
+                if matches!(error, ClientError::Password) {
+                    self.client.reload_url().await;
+                }
                 self.reconnect();
                 self.sleep_with_jitter(backoff.next_delay()).await;
             }

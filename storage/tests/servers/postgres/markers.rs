@@ -14,8 +14,9 @@ use hub_core::port::{
 };
 use hub_core::time::Timestamp;
 use hub_storage::postgres::prepare;
-use hub_storage::suite::ManualClock;
+use hub_storage::suite::{ManualClock, RealClock};
 use hub_test_servers::{Kind, Server};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::harness::{LEASE, Node, TestDatabase, advance, deadline, wait_until};
@@ -55,7 +56,11 @@ async fn the_change_token_follows_messages_but_not_markers() {
     node.stop().await;
 }
 
-struct ExpectsMarker(Marker);
+/// A control state whose local copy may lag.
+struct ExpectsMarker {
+    known: Mutex<Option<Marker>>,
+    newest: Marker,
+}
 
 #[async_trait]
 impl ControlReader for ExpectsMarker {
@@ -64,21 +69,21 @@ impl ControlReader for ExpectsMarker {
     }
 
     fn marker(&self) -> Option<Marker> {
-        Some(self.0)
+        *self.known.lock()
     }
 
     async fn read(&self, _: Instant) -> Result<State, ReadError> {
         let mut state = State::default();
-        state.database.marker = Some(self.0);
+        state.database.marker = Some(self.newest);
         Ok(state)
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_without_the_marker_hands_out_plain_messages_but_none_of_a_saga() {
+async fn a_node_that_has_not_heard_of_a_lost_marker_hands_out_plain_messages_but_none_of_a_saga() {
     let db = TestDatabase::with_manual_clock().await;
     let clock = Arc::new(ManualClock::default());
-    let control = Arc::new(ExpectsMarker(marker(1, 1)));
+    let control = Arc::new(ExpectsMarker { known: Mutex::default(), newest: marker(1, 1) });
     let node =
         Node::start_with_ports(|ports| ports.control = Some(control), &db.url, 1, clock.clone(), |_| {});
     let claim = async || {
@@ -100,27 +105,44 @@ async fn a_database_without_the_marker_hands_out_plain_messages_but_none_of_a_sa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_without_the_marker_does_not_promise_that_a_cancelled_message_never_arrived() {
-    let db = TestDatabase::with_manual_clock().await;
-    let control = Arc::new(ExpectsMarker(marker(1, 1)));
-    let clock = Arc::new(ManualClock::default());
-    let node = Node::start_with_ports(|ports| ports.control = Some(control), &db.url, 1, clock, |_| {});
-    let send_and_cancel = async || {
-        let sent = node.accept(node.message("target")).await.unwrap();
-        node.store.cancel(sent.id, deadline()).await.unwrap()
-    };
+async fn open_connections_refuse_a_database_without_the_newest_marker_until_the_loss_is_recorded() {
+    let db = TestDatabase::migrated().await;
+    let control = Arc::new(ExpectsMarker { known: Mutex::default(), newest: marker(1, 1) });
+    let node = Node::start_with_ports(
+        |ports| ports.control = Some(control.clone()),
+        &db.url,
+        1,
+        Arc::new(RealClock),
+        |_| {},
+    );
+    let stored = node.accept(node.message("target")).await.unwrap().id;
+    let lost = node.message("target").id;
 
-    assert_eq!(send_and_cancel().await, CancelOutcome::Cancelled { may_have_arrived: true });
+    *control.known.lock() = Some(marker(1, 1));
+    wait_until("the cause is named", || async {
+        node.accept(node.message("target")).await.unwrap_err().to_string().contains("lacks writes")
+    })
+    .await;
+    assert!(node.store.cancel(stored, deadline()).await.is_err());
 
-    node.store.write_marker(None, marker(1, 1), deadline()).await.unwrap();
-    assert_eq!(send_and_cancel().await, CancelOutcome::Cancelled { may_have_arrived: false });
+    assert_ne!(node.store.find_marker(marker(1, 1), deadline()).await.unwrap(), MarkerStatus::Present);
+    assert_eq!(node.store.missing_messages(&[stored, lost], deadline()).await.unwrap(), [lost]);
+    assert!(node.store.write_marker(None, marker(2, 1), deadline()).await.unwrap());
+    *control.known.lock() = Some(marker(2, 1));
+
+    wait_until("the database is used again", || async { node.accept(node.message("target")).await.is_ok() })
+        .await;
+    assert_eq!(
+        node.store.cancel(stored, deadline()).await.unwrap(),
+        CancelOutcome::Cancelled { may_have_arrived: false }
+    );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_is_not_believed_that_a_marker_or_a_message_is_missing() {
     let server = Server::launch(Kind::PostgresHa).await.unwrap();
-    prepare(&server.url().into(), deadline()).await.unwrap();
+    prepare(secrecy::SecretString::from(server.url()), deadline()).await.unwrap();
     server.exec(&["ha", "use-standby"]).await.unwrap();
     let has_tables = "SELECT pg_is_in_recovery() AND to_regclass('markers') IS NOT NULL";
     wait_until("the standby answers", || async { server.sql(has_tables).await.unwrap() == "t" }).await;

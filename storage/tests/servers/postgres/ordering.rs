@@ -98,3 +98,20 @@ async fn two_nodes_that_write_and_promote_one_key_keep_its_order() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_keeps_its_order_in_a_copy_of_the_database_without_sequences() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let mut sent = vec![send(&node).await, send(&node).await, send(&node).await];
+
+    db.sql("ALTER SEQUENCE key_places RESTART; ALTER SEQUENCE first_places RESTART").await;
+    hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
+    sent.push(send(&node).await);
+
+    assert_eq!(db.query_i64("SELECT count(DISTINCT first_place) FROM messages").await, 4);
+    for id in sent {
+        deliver_head(&node, id).await;
+    }
+    node.stop().await;
+}

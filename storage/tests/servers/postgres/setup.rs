@@ -271,3 +271,39 @@ async fn a_login_that_hangs_is_given_up_long_before_the_deadline_for_migrations(
 
     assert!(matches!(prepared, Ok(Err(SetupError::Unreachable { .. }))), "{prepared:?}");
 }
+
+const APPLICATION_MIGRATIONS: &str =
+    "CREATE TABLE _sqlx_migrations AS SELECT 1::int8 AS version, true AS success";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shared_database_that_cannot_work_is_refused_with_its_cause_and_left_unchanged() {
+    for (setup, cause) in [
+        (APPLICATION_MIGRATIONS, "another program: _sqlx_migrations"),
+        ("CREATE TABLE servers ()", "another program: servers"),
+        ("CREATE VIEW message_status AS SELECT 1", "another program: message_status"),
+        ("DROP SCHEMA public", "no schema of the search_path"),
+    ] {
+        let db = TestDatabase::empty().await;
+        db.sql(setup).await;
+        let relations = db.query_i64("SELECT count(*) FROM pg_class").await;
+
+        let examined = probe(db.secret(), deadline()).await.unwrap_err();
+        let migrated = prepare(db.secret(), deadline()).await.unwrap_err();
+
+        for error in [examined, migrated] {
+            assert!(error.is_permanent() && error.to_string().contains(cause), "{setup}: {error}");
+        }
+        assert_eq!(db.query_i64("SELECT count(*) FROM pg_class").await, relations);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schema_of_its_own_lets_the_hub_share_a_database_with_another_user_of_sqlx() {
+    let db = TestDatabase::empty().await;
+    db.sql(&format!("{APPLICATION_MIGRATIONS}; CREATE TABLE servers (); CREATE SCHEMA hub")).await;
+    let url = SecretString::from(format!("{}?options=-csearch_path%3Dhub,public", db.url));
+
+    assert!(prepare(&url, deadline()).await.unwrap().applied_migrations > 0);
+    assert_eq!(prepare(&url, deadline()).await.unwrap().applied_migrations, 0);
+    assert_eq!(db.query_i64("SELECT count(*) FROM public._sqlx_migrations").await, 1);
+}

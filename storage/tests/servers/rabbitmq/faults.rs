@@ -91,10 +91,10 @@ async fn a_queue_with_other_arguments_is_said() {
     let mut hub = Hub::start(1, &database, settings);
     hub.wait_until_connected().await;
     hub.deliver(10);
-    let stuck = hub.accept("target", 3).await;
-    let ids = hub.accept("another", 20).await;
+    let mut ids = hub.accept("target", 3).await;
+    ids.extend(hub.accept("another", 20).await);
     hub.assert_delivered_once(&ids).await;
-    assert_eq!(query_i64(&database, "SELECT count(*) FROM deliveries").await, 3, "{stuck:?} wait");
+    assert!(hub.metric("fallback_claims_total") >= 3);
     connection.close(200, "the test is done".into()).await.unwrap();
     hub.stop().await;
 }
@@ -189,9 +189,12 @@ async fn a_restarted_and_a_wiped_broker_lose_nothing() {
     server.wipe().await.unwrap();
     hub.wait_until_connected().await;
     wait_until("the queue is empty", || async { depth(&settings, "target").await.is_some() }).await;
+    wait_until("what the broker has lost is published again", || async {
+        hub.metric("republished_total") > 0
+    })
+    .await;
     hub.deliver(20);
     hub.assert_delivered_once(&ids).await;
-    assert!(hub.metric("republished_total") > 0, "the broker lost nothing");
     hub.stop().await;
 }
 
@@ -207,10 +210,11 @@ async fn a_frozen_broker_is_given_up_and_found_again() {
     server.pause().await.unwrap();
     ids.extend(hub.accept("target", 200).await);
     wait_until("the connection is given up", || async { hub.metric("connected") == 0 }).await;
-    assert!(hub.delivered().len() < ids.len(), "the broker was not frozen");
     ids.extend(hub.accept("target", 50).await);
-    server.unpause().await.unwrap();
     hub.assert_delivered_once(&ids).await;
+    assert!(hub.metric("fallback_claims_total") >= 250, "the broker was not frozen");
+
+    server.unpause().await.unwrap();
     let window = options(&server.url()).window;
     wait_until("there is room for a whole window again", || async {
         hub.state.capacity(&service("target")) == window
@@ -220,7 +224,7 @@ async fn a_frozen_broker_is_given_up_and_found_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_without_memory_pauses_publishing_and_not_accepting() {
+async fn a_broker_without_memory_pauses_publishing_but_no_delivery() {
     let database = database().await;
     let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let mut hub = Hub::start(1, &database, options(&server.url()));
@@ -234,11 +238,11 @@ async fn a_broker_without_memory_pauses_publishing_and_not_accepting() {
     wait_until("blocked", || async { hub.metric("blocked") == 1 }).await;
     let confirmed = hub.metric("confirmed_total");
     ids.extend(hub.accept("target", 300).await);
-    let waiting = "SELECT count(*) FROM deliveries";
-    assert!(query_i64(&database, waiting).await >= 300, "accepted and not delivered");
+    hub.assert_delivered_once(&ids).await;
     assert_eq!(hub.metric("confirmed_total"), confirmed, "nothing is taken");
-    assert!(hub.queue.due().await.is_ok_and(|(due, _)| due == [service("target")]));
+
     server.admin().limit_memory(0.6).await.unwrap();
+    wait_until("the late copies are dropped", || async { hub.metric("stale_total") > 0 }).await;
     hub.assert_delivered_once(&ids).await;
     hub.stop().await;
 }

@@ -12,7 +12,7 @@ use super::harness::{Hub, broker, database, options, service, virtual_host, wait
 async fn wait_for_problem(hub: &Hub, expected: &str) {
     wait_until(expected, async || match hub.state.status() {
         BrokerStatus::Degraded(why) | BrokerStatus::Disconnected(why) => why.contains(expected),
-        BrokerStatus::Healthy => false,
+        BrokerStatus::Healthy | BrokerStatus::Blocked => false,
     })
     .await;
 }
@@ -22,7 +22,7 @@ async fn wait_until_healthy(hub: &Hub) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it() {
+async fn a_limit_of_the_virtual_host_is_named_and_stops_no_delivery() {
     let database = database().await;
     let broker = broker().await;
     let settings = options(broker.url());
@@ -36,12 +36,12 @@ async fn a_limit_of_the_virtual_host_is_named_and_concerns_the_queues_beyond_it(
     let mut hub = Hub::start(1, &database, settings.clone());
     hub.wait_until_connected().await;
     hub.deliver(20);
-    let waiting = hub.accept("second", 5).await;
-    let mut ids = hub.accept("first", 5).await;
+    let mut ids = hub.accept("second", 5).await;
+    ids.extend(hub.accept("first", 5).await);
     hub.assert_delivered_once(&ids).await;
     wait_for_problem(&hub, "queue limit").await;
     broker.admin().clear_limits().await.unwrap();
-    ids.extend(waiting);
+    ids.extend(hub.accept("second", 5).await);
     hub.assert_delivered_once(&ids).await;
     wait_until_healthy(&hub).await;
     hub.stop().await;
@@ -82,7 +82,7 @@ async fn a_right_that_is_taken_away_is_named() {
 /// A queue whose leader is frozen behaves like one that has lost its majority: the broker reports that it exists and is
 /// empty, confirms nothing, and closes the connection of any consumer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_that_does_not_answer_is_named_and_holds_up_no_other() {
+async fn a_queue_that_does_not_answer_is_named_and_stops_no_delivery() {
     let database = database().await;
     let server = Server::launch(Engine::RabbitMq).await.unwrap();
     let mut hub = Hub::start(1, &database, options(&server.url()));
@@ -91,14 +91,14 @@ async fn a_queue_that_does_not_answer_is_named_and_holds_up_no_other() {
         let call = format!("ok = sys:{does}('%2F_message-hub.silent')");
         server.admin().eval(&call).await.unwrap();
     };
-    let waiting = hub.accept("silent", 5).await;
+    let mut ids = hub.accept("silent", 5).await;
     wait_until("its queue is there", async || hub.metric("confirmed_total") == 5).await;
     leader("suspend").await;
     hub.deliver(20);
-    let mut ids = hub.accept("target", 5).await;
+    ids.extend(hub.accept("target", 5).await);
     hub.assert_delivered_once(&ids).await;
     // More than can be in progress at a time.
-    let more = hub.accept("silent", 1_200).await;
+    ids.extend(hub.accept("silent", 1_200).await);
     ids.extend(hub.accept("target", 100).await);
     hub.assert_delivered_once(&ids).await;
     wait_for_problem(&hub, "message-hub.silent does not answer").await;
@@ -106,7 +106,7 @@ async fn a_queue_that_does_not_answer_is_named_and_holds_up_no_other() {
     hub.assert_delivered_once(&ids).await;
     assert_eq!((hub.metric("connections_total"), hub.metric("republished_total")), (1, 0));
     leader("resume").await;
-    ids.extend(waiting.into_iter().chain(more));
+    ids.extend(hub.accept("silent", 5).await);
     hub.assert_delivered_once(&ids).await;
     wait_until_healthy(&hub).await;
     assert_eq!(hub.metric("connections_total"), 1);

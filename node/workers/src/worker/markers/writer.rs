@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use hub_core::control::{Command, DatabaseCommand, Formats, Marker, State};
 use hub_core::log_throttle::LogThrottle;
-use hub_core::port::{Consistency, IdSource, MarkerStatus, MarkerStore};
+use hub_core::port::{IdSource, MarkerStatus, MarkerStore};
 use hub_core::reloadable::Reloadable;
 use hub_core::time::Timestamp;
 use prometheus::PullingGauge;
@@ -74,6 +74,11 @@ impl MarkerWriter {
 
         ports.control.read_barrier(ports.deadline()).await?;
         let mut previous = ports.registry.borrow().database.marker;
+        // The store refuses all other calls to a database that lacks the marker.
+        if self.report_if_lost(previous).await? {
+            return Ok(());
+        }
+
         let mut marker = Marker { writer: self.ids.request_id().0, sequence: 1 };
         let mut marked_changes = None;
 
@@ -94,15 +99,21 @@ impl MarkerWriter {
                     // Its caller may have timed out.
                     let _ = request.send(());
                 }
-            } else if let Some(newest) = previous
-                && let MarkerStatus::Missing { since } =
-                    self.shared.store.find_marker(newest, ports.deadline()).await?
-            {
-                return self.report_rewind(newest, since).await;
+            } else if self.report_if_lost(previous).await? {
+                return Ok(());
             }
 
             let _requested_or_due =
                 tokio::time::timeout(CHECK_INTERVAL, requests.recv_many(&mut waiting, usize::MAX)).await;
+        }
+    }
+
+    /// Returns whether the database has lost the marker.
+    async fn report_if_lost(&self, newest: Option<Marker>) -> Result<bool, StepError> {
+        let Some(newest) = newest else { return Ok(false) };
+        match self.shared.store.find_marker(newest, self.shared.ports.deadline()).await? {
+            MarkerStatus::Present => Ok(false),
+            MarkerStatus::Missing { since } => self.report_rewind(newest, since).await.map(|()| true),
         }
     }
 
@@ -132,12 +143,8 @@ impl MarkerWriter {
 
         for batch in messages.chunks(LOOKUP_BATCH) {
             let ids: Vec<_> = batch.iter().map(|(_, message)| *message).collect();
-            let found = ports.queue.statuses(&ids, Consistency::Linearizable, ports.deadline()).await?;
-            let lost = batch
-                .iter()
-                .zip(found)
-                .filter_map(|(message, found)| found.is_none().then_some(*message))
-                .collect();
+            let missing = self.shared.store.missing_messages(&ids, ports.deadline()).await?;
+            let lost = batch.iter().copied().filter(|(_, message)| missing.contains(message)).collect();
             self.shared.report_lost(lost).await?;
         }
         Ok(())

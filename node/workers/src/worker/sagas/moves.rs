@@ -140,10 +140,12 @@ impl MoveRunner {
         let Some(record) = store.get(id, Consistency::Linearizable, deadline).await? else { return Ok(None) };
         let summary = queue.statuses(&[id], Consistency::Stale, deadline).await?.pop().flatten();
 
-        // A failover can lose an attempt together with its claim.
-        let may_have_arrived = summary.is_none_or(|summary| summary.has_unanswered_attempt)
-            || (!record.status.is_open() && self.markers.may_lack_writes_since(id.time()).await?);
-        Ok(Some(Observation::new(&record, may_have_arrived)))
+        let observation =
+            Observation::new(&record, summary.is_none_or(|summary| summary.has_unanswered_attempt));
+        if !record.status.is_open() && self.markers.may_lack_writes_since(id.time()).await? {
+            return Ok(Some(observation.after_database_restart()));
+        }
+        Ok(Some(observation))
     }
 
     /// Calls the store when it is this task's turn. The wait counts towards the deadline, so no call acts on an old decision.

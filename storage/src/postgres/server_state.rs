@@ -1,0 +1,173 @@
+//! Tells the hub's current database from others that its URL may lead to, such as an old primary that has started again.
+
+use hub_core::control::Marker;
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
+use uuid::Uuid;
+
+const SERVER: &str = "SELECT pg_postmaster_start_time()::text AS started_at, pg_is_in_recovery() AS is_standby, \
+     to_regclass('markers') IS NOT NULL AND to_regclass('database_id') IS NOT NULL AS has_tables";
+
+/// The name of a WAL file begins with the timeline. The control file shows a promotion only after the next checkpoint.
+const TIMELINE: &str = "SELECT system_identifier, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 \
+     FROM pg_control_system()";
+
+/// What a server says about its copy of the database.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ServerState {
+    /// Differs between servers, and after a restart.
+    pub(super) started_at: String,
+    pub(super) is_standby: bool,
+    /// Whether it has the marker that was asked for, if any was.
+    pub(super) has_marker: bool,
+    /// `None` without the hub's tables.
+    database: Option<Uuid>,
+    /// The time of its newest marker.
+    marked_at: Option<i64>,
+    timeline: Option<Timeline>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Timeline {
+    /// The same for a primary and its standbys.
+    system: i64,
+    /// Rises with each promotion.
+    number: i64,
+}
+
+/// Why a server must not be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum WrongServer {
+    #[error(
+        "the server lacks writes that the cluster has made; it is used once the leader has recorded that loss"
+    )]
+    Behind,
+    #[error(
+        "the server is a former primary, and lacks the writes since the failover: make the new primary reachable, or restart all \
+         nodes to accept the loss"
+    )]
+    FormerPrimary,
+    #[error("the server has another database than the one that holds this cluster's messages")]
+    OtherDatabase,
+}
+
+impl ServerState {
+    /// Prepares no statement, because the connection may lead to a pooler that has not been checked yet. The timeline is taken
+    /// from `known` if that is the same server.
+    pub(super) async fn read(
+        connection: &mut PgConnection,
+        marker: Option<Marker>,
+        known: Option<&Self>,
+    ) -> sqlx::Result<Self> {
+        let server = connection.fetch_one(SERVER).await?;
+        let mut state = Self {
+            started_at: server.try_get("started_at")?,
+            is_standby: server.try_get("is_standby")?,
+            has_marker: marker.is_none(),
+            ..Self::default()
+        };
+
+        if server.try_get("has_tables")? {
+            let row = connection.fetch_one(AssertSqlSafe(select_markers(marker))).await;
+            // Without a marker to check, the user may be one that cannot read the hub's tables, such as a relay's.
+            let row = if marker.is_some() { Some(row?) } else { unless_refused(row)? };
+            if let Some(row) = row {
+                state.database = row.try_get("id")?;
+                state.marked_at = row.try_get("marked_at")?;
+                state.has_marker = row.try_get("has_marker")?;
+            }
+        }
+
+        if let Some(known) = known.filter(|known| known.started_at == state.started_at) {
+            state.timeline = known.timeline;
+        } else if !state.is_standby
+            && let Some(row) = unless_refused(connection.fetch_one(TIMELINE).await)?
+        {
+            state.timeline = Some(Timeline { system: row.try_get(0)?, number: row.try_get(1)? });
+        }
+        Ok(state)
+    }
+
+    /// Of several primaries, the one with the highest rank is the current one.
+    pub(super) fn rank(&self) -> impl Ord + use<> {
+        (self.has_marker, self.marked_at, self.timeline.map(|timeline| timeline.number))
+    }
+
+    /// `current` is the last server that had the cluster's marker.
+    pub(super) fn check(&self, current: Option<&Self>) -> Result<(), WrongServer> {
+        // A standby takes no writes, and may still get the marker.
+        if self.has_marker || self.is_standby {
+            return Ok(());
+        }
+        let Some(current) = current else { return Err(WrongServer::Behind) };
+
+        Err(match self.timeline.zip(current.timeline) {
+            _ if self.database != current.database => WrongServer::OtherDatabase,
+            Some((own, newest)) if own.system == newest.system && own.number < newest.number => {
+                WrongServer::FormerPrimary
+            }
+            _ => WrongServer::Behind,
+        })
+    }
+}
+
+fn select_markers(marker: Option<Marker>) -> String {
+    let has_marker = match marker {
+        Some(Marker { writer, sequence }) => {
+            format!("EXISTS (SELECT FROM markers WHERE writer = '{writer}' AND sequence >= {sequence})")
+        }
+        None => "true".to_owned(),
+    };
+    format!(
+        "SELECT (SELECT id FROM database_id), hub_millis(max(complete_until)) AS marked_at, {has_marker} AS has_marker FROM markers"
+    )
+}
+
+/// For facts that a server may withhold. Some hosted ones do not show their write-ahead log.
+fn unless_refused(row: sqlx::Result<PgRow>) -> sqlx::Result<Option<PgRow>> {
+    match row {
+        Err(sqlx::Error::Database(refusal)) => {
+            tracing::debug!(%refusal, "the server does not say how current it is");
+            Ok(None)
+        }
+        row => row.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn without_marker(system: i64, number: i64) -> ServerState {
+        ServerState {
+            database: Some(Uuid::from_u128(1)),
+            timeline: Some(Timeline { system, number }),
+            ..ServerState::default()
+        }
+    }
+
+    #[test]
+    fn a_server_without_the_marker_is_refused_with_its_cause() {
+        let current = ServerState { has_marker: true, ..without_marker(7, 2) };
+        let other = ServerState { database: Some(Uuid::from_u128(2)), ..without_marker(7, 2) };
+
+        assert_eq!(current.check(Some(&current)), Ok(()));
+        assert_eq!(without_marker(7, 1).check(Some(&current)), Err(WrongServer::FormerPrimary));
+        assert_eq!(
+            without_marker(7, 3).check(Some(&current)),
+            Err(WrongServer::Behind),
+            "a promoted standby"
+        );
+        assert_eq!(without_marker(8, 1).check(Some(&current)), Err(WrongServer::Behind), "a restored dump");
+        assert_eq!(other.check(Some(&current)), Err(WrongServer::OtherDatabase));
+    }
+
+    #[test]
+    fn the_newest_marker_ranks_before_the_newest_timeline() {
+        let server =
+            |marked_at, timeline| ServerState { marked_at: Some(marked_at), ..without_marker(7, timeline) };
+
+        assert!(server(20, 1).rank() > server(10, 2).rank());
+        assert!(server(10, 2).rank() > server(10, 1).rank());
+    }
+}
