@@ -17,6 +17,7 @@
  *     eio-sync                syncs fail with EIO
  *     eio-database            writes to a database file (*.db) fail with EIO, but those to its journals succeed
  *     enospc                  writes below the root fail with ENOSPC
+ *     hang                    writes and syncs below the root wait; as evidence, the first one makes this file a byte long
  *     low-disk                the file system reports 64 MiB of free space
  *     spent-disk              the file system reports a single free block
  *     die-at-sync             a symbolic link to a shell pattern: a process that begins to sync a matching path removes
@@ -364,6 +365,16 @@ static void die_if_chosen(int fd) {
     errno = kept;
 }
 
+static void wait_while_hung(void) {
+    if (!fault("hang")) return;
+    int kept = errno;
+    char path[PATH_MAX + 32];
+    snprintf(path, sizeof path, "%s/hang", getenv("POWERCUT_FAULTS"));
+    syscall(SYS_truncate, path, 1L);
+    while (fault("hang")) usleep(10000);
+    errno = kept;
+}
+
 static int any_sync(int fd, long number) {
     struct stat status;
     char path[PATH_MAX];
@@ -371,6 +382,7 @@ static int any_sync(int fd, long number) {
     bool folder = !file && ready && fstat(fd, &status) == 0 && S_ISDIR(status.st_mode) && below_root(fd, path);
     if (!file && !folder) return (int)syscall(number, fd);
     die_if_chosen(fd);
+    wait_while_hung();
     if (fault("eio-sync")) {
         errno = EIO;
         return -1;
@@ -469,8 +481,9 @@ int mkdirat(int folder, const char *path, mode_t mode) { return any_mkdir(folder
 
 /* --- writing ---------------------------------------------------------------------------------------------- */
 
-/* Whether the disk is full for this file. */
+/* Whether the disk is full for this file. A disk that hangs answers only afterwards. */
 static bool full(struct file *file) {
+    if (file) wait_while_hung();
     if (!file || !fault("enospc")) return false;
     errno = ENOSPC;
     return true;

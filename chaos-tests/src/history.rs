@@ -143,13 +143,15 @@ pub enum Work {
     Transaction,
     /// A saga's actions and compensations.
     Saga,
+    /// A message to a service with few workers and a slow handler.
+    Slow,
     /// What fills the store before the first fault, and is consumed after the last.
     Backlog,
 }
 
 impl Work {
     /// All that go on during the faults.
-    pub const ONGOING: [Self; 13] = [
+    pub const ONGOING: [Self; 14] = [
         Self::Plain,
         Self::Impatient,
         Self::Batch,
@@ -163,6 +165,7 @@ impl Work {
         Self::Cancelled,
         Self::Transaction,
         Self::Saga,
+        Self::Slow,
     ];
 }
 
@@ -261,6 +264,12 @@ pub enum FaultKind {
     RabbitMqRestart,
     /// Redis is killed.
     RedisRestart,
+    /// A node's writes and syncs do not return.
+    HungDisk,
+    /// Nothing passes between one node and PostgreSQL.
+    PostgresCut,
+    /// RabbitMQ has a memory alarm.
+    RabbitMqAlarm,
 }
 
 /// What a node uses at one moment.

@@ -1,4 +1,4 @@
-//! Proxies between nodes that delay or hold back what passes, cut connections, and refuse new ones.
+//! Proxies to nodes and servers that delay or hold back what passes, cut connections, and refuse new ones.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,6 +23,7 @@ const DELAY: Duration = Duration::from_millis(5);
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 /// Every 100th chunk is lost.
 const LOSE_EVERY: usize = 100;
+const MAX_CHUNKS_UNDER_WAY: usize = 64;
 
 /// A proxy to one node.
 #[derive(Debug)]
@@ -35,7 +37,8 @@ pub struct FaultProxy {
 /// The way to a node, with its faults.
 #[derive(Debug)]
 struct Link {
-    node: SocketAddr,
+    upstream: SocketAddr,
+    latency: watch::Sender<Duration>,
     refuses: watch::Sender<bool>,
     cuts: watch::Sender<()>,
     delay: watch::Sender<Duration>,
@@ -48,9 +51,24 @@ impl FaultProxy {
     /// A proxy to the node with this number, which need not run yet.
     #[must_use]
     pub fn to(number: u8) -> Self {
-        let address = SocketAddr::from((address::loopback(100 + number), PORT));
+        Self::new(100 + number, (address::node(number), PORT).into())
+    }
+
+    /// A proxy to a server on loopback, without a delay, and the server's URL through it. A test can have one.
+    #[must_use]
+    pub fn to_server(port: u16, url: &str) -> (Self, String) {
+        let direct = SocketAddr::from(([127, 0, 0, 1], port));
+        let proxy = Self::new(100, direct);
+        proxy.set_delay(Duration::ZERO);
+        let url = url.replace(&direct.to_string(), &proxy.address.to_string());
+        (proxy, url)
+    }
+
+    fn new(host: u8, upstream: SocketAddr) -> Self {
+        let address = SocketAddr::from((address::loopback(host), PORT));
         let link = Arc::new(Link {
-            node: (address::node(number), PORT).into(),
+            upstream,
+            latency: watch::Sender::default(),
             refuses: watch::Sender::new(false),
             cuts: watch::Sender::new(()),
             delay: watch::Sender::new(DELAY),
@@ -85,6 +103,11 @@ impl FaultProxy {
     /// Delays data by up to three times this, and loses some packets. With zero, it does neither.
     pub fn set_delay(&self, delay: Duration) {
         self.link.delay.send_replace(delay);
+    }
+
+    /// Makes all data arrive this much later in each direction, without limiting how much is under way.
+    pub fn set_latency(&self, latency: Duration) {
+        self.link.latency.send_replace(latency);
     }
 
     /// Lets nothing pass on the connections that the nodes with these numbers have opened. As with TCP, the data arrives late
@@ -130,7 +153,7 @@ async fn run(address: SocketAddr, link: Arc<Link>) {
 impl Link {
     async fn connect(&self, near: TcpStream, caller: IpAddr) -> io::Result<()> {
         let mut cuts = self.cuts.subscribe();
-        let far = TcpStream::connect(self.node).await?;
+        let far = TcpStream::connect(self.upstream).await?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
 
@@ -144,15 +167,28 @@ impl Link {
     }
 
     async fn copy(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, caller: IpAddr) -> io::Result<()> {
-        let mut buffer = vec![0; 64 << 10];
-        for part in 1_usize.. {
-            let read = from.read(&mut buffer).await?;
-            self.disturb(part, caller).await;
+        let (sender, mut under_way) = tokio::sync::mpsc::channel(MAX_CHUNKS_UNDER_WAY);
+        let read = async move {
+            let mut buffer = vec![0; 64 << 10];
+            for part in 1_usize.. {
+                let read = from.read(&mut buffer).await?;
+                self.disturb(part, caller).await;
+                let Some(bytes) = buffer.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
 
-            let Some(bytes) = buffer.get(..read).filter(|bytes| !bytes.is_empty()) else { break };
-            to.write_all(bytes).await?;
-        }
-        Ok(())
+                let latency = *self.latency.borrow();
+                let arrival = (!latency.is_zero()).then(|| tokio::time::sleep(latency));
+                sender.send((arrival, bytes.to_vec())).await.map_err(io::Error::other)?;
+            }
+            Ok(())
+        };
+        let write = async {
+            while let Some((arrival, bytes)) = under_way.recv().await {
+                OptionFuture::from(arrival).await;
+                to.write_all(&bytes).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(read, write).map(drop)
     }
 
     /// Returns when this part of a stream may pass.

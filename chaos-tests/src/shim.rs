@@ -20,6 +20,8 @@ pub enum Fault {
     EioOnDatabase,
     /// Writes fail with ENOSPC.
     NoSpace,
+    /// Writes and syncs wait until the fault ends.
+    Hang,
     /// The file system reports only 64 MiB of free space; writes still succeed.
     LowDisk,
     /// The file system reports a single free block; writes still succeed.
@@ -33,6 +35,7 @@ impl Fault {
             Self::EioOnSync => "eio-sync",
             Self::EioOnDatabase => "eio-database",
             Self::NoSpace => "enospc",
+            Self::Hang => "hang",
             Self::LowDisk => "low-disk",
             Self::SpentDisk => "spent-disk",
         }
@@ -139,6 +142,14 @@ impl Disk {
     pub fn start(&self, fault: Fault) -> anyhow::Result<()> {
         fs::write(self.faults().join(fault.file()), "")?;
         Ok(())
+    }
+
+    /// Whether a write or a sync has met [`Fault::Hang`].
+    ///
+    /// # Errors
+    /// That fault was not started.
+    pub fn has_hung(&self) -> anyhow::Result<bool> {
+        Ok(fs::metadata(self.faults().join(Fault::Hang.file()))?.len() > 0)
     }
 
     /// Kills the next process that begins to sync a file or folder whose path matches this shell pattern.

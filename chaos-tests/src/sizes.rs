@@ -130,7 +130,7 @@ const SHORT: Sizes = Sizes {
     volume: (700, 820),
     history: (480, 110, 80),
     full_volume: 400,
-    soak_duration: Duration::from_secs(84),
+    soak_duration: Duration::from_secs(96),
     soak_pace: Duration::from_secs(3),
     soak_backlog: 100,
     own_servers: false,

@@ -3,6 +3,7 @@
 //! It is a pure function of the history, and shares no code with the hub. Each file checks one kind of promise, and returns a
 //! sentence for each violation.
 
+mod availability;
 mod coverage;
 mod delivery;
 mod identity;
@@ -33,7 +34,7 @@ const CLOCK_TOLERANCE: Time = SECOND / 4;
 
 type Check = fn(&Index<'_>) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 13] = [
+const CHECKS: [(&str, Check); 14] = [
     ("nothing acknowledged is lost", delivery::check),
     ("each key has one id", identity::check),
     ("nothing withdrawn or held back arrives", withdrawal::check),
@@ -44,6 +45,7 @@ const CHECKS: [(&str, Check); 13] = [
     ("sagas complete or compensate", sagas::check),
     ("each run of a schedule has one id", schedules::check),
     ("work goes on after the faults", progress::check),
+    ("work goes on during a fault that spares a majority", availability::check),
     ("replicas are equal", replicas::check),
     ("memory, open files and disk level off", resources::check),
     ("all work and all faults took place", coverage::check),

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_has_to_succeed_during_the_faults() {
+    fn work_that_resumes_after_a_long_outage_passes() {
         let stalled = Script::default().then(Event::Sent(message("a", Work::Plain))).wait(600);
         all_work(stalled.then(Event::Healed)).then(drained()).passes(check);
     }

@@ -7,6 +7,7 @@ mod catch_up;
 mod crash_points;
 mod damage;
 mod disk;
+mod failures;
 mod jobs;
 mod leader_stability;
 mod ledger;

@@ -7,5 +7,6 @@ RUN apt-get update -qq \
  && rm -rf /var/lib/apt/lists/*
 COPY ha /usr/local/bin/ha
 USER postgres
+EXPOSE 5433 5434
 ENTRYPOINT ["ha"]
 CMD ["start"]

@@ -49,6 +49,11 @@ impl Kind {
         }
     }
 
+    /// The ports of the servers behind a pooler, the first primary first.
+    pub(crate) fn direct_ports(self) -> &'static [u16] {
+        if self == Self::PostgresHa { &[5433, 5434] } else { &[] }
+    }
+
     /// The folder inside its container that outlives its process.
     pub(crate) fn data_dir(self) -> &'static str {
         match self {

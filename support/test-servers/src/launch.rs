@@ -85,7 +85,14 @@ impl<'a> ContainerSpec<'a> {
     }
 
     fn request(&self, port: u16) -> ContainerRequest<GenericImage> {
-        let inner = format!("{}/tcp", self.kind.inner_port());
+        // Where no port is given, the engine chooses one.
+        let direct = self.kind.direct_ports().iter().map(|inner| (*inner, None));
+        let bindings =
+            direct.chain([(self.kind.inner_port(), Some(port.to_string()))]).map(|(inner, host_port)| {
+                let binding = PortBinding { host_ip: Some(Ipv4Addr::LOCALHOST.to_string()), host_port };
+                (format!("{inner}/tcp"), Some(vec![binding]))
+            });
+
         let command = self.kind.command().iter().map(|&word| word.to_owned());
         let mut request = image(self.kind)
             .with_cmd(command.chain(self.arguments.iter().cloned()))
@@ -98,12 +105,8 @@ impl<'a> ContainerSpec<'a> {
             .with_health_check(Healthcheck::none())
             .with_host_config_modifier(move |host| {
                 negotiate_api_version();
-                let binding = PortBinding {
-                    host_ip: Some(Ipv4Addr::LOCALHOST.to_string()),
-                    host_port: Some(port.to_string()),
-                };
                 host.publish_all_ports = Some(false);
-                host.port_bindings = Some([(inner.clone(), Some(vec![binding]))].into());
+                host.port_bindings = Some(bindings.clone().collect());
             });
         for (name, value) in self.kind.environment() {
             request = request.with_env_var(*name, *value);

@@ -69,6 +69,18 @@ impl Server {
         self.kind.url(self.started.port, self.kind.default_namespace())
     }
 
+    /// For [`Kind::PostgresHa`]: a URL with the hosts of the primary and the standby, past the pooler.
+    ///
+    /// # Errors
+    /// The engine does not tell their ports.
+    pub async fn direct_url(&self) -> anyhow::Result<String> {
+        let mut hosts = Vec::new();
+        for inner in self.kind.direct_ports() {
+            hosts.push(format!("127.0.0.1:{}", self.started.container.get_host_port_ipv4(*inner).await?));
+        }
+        Ok(self.url().replace(&format!("127.0.0.1:{}", self.port()), &hosts.join(",")))
+    }
+
     /// Its port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.started.port

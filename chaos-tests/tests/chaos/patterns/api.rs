@@ -24,7 +24,7 @@ impl Api {
     }
 
     /// Calls only this node.
-    pub(super) fn at(cluster: &Cluster, node: usize) -> anyhow::Result<Self> {
+    pub(crate) fn at(cluster: &Cluster, node: usize) -> anyhow::Result<Self> {
         Ok(Self { urls: vec![cluster.urls()?.remove(node)], ..Self::new(cluster)? })
     }
 

@@ -37,7 +37,7 @@ fn an_asynchronous_failover_is_reported_and_does_no_harm_to_sagas_and_transactio
         cluster.kill(1).await?;
         cluster.kill(2).await?;
         postgres.exec(&["ha", "fail-over"]).await?;
-        only_plain_messages_flow(&Api::at(&cluster, 0)?, &lost).await?;
+        the_database_is_refused(&Api::at(&cluster, 0)?, &postgres).await?;
 
         restart_and_lose_the_first_leader(&mut cluster).await?;
         verify_finding(&api, &lost).await?;
@@ -99,15 +99,16 @@ async fn work_without_standby(api: &Api, postgres: &Server) -> anyhow::Result<Lo
     })
 }
 
-async fn only_plain_messages_flow(api: &Api, lost: &LostWork) -> anyhow::Result<()> {
-    anyhow::ensure!(
-        api.get(&lost.charge).await?["status"] == "pending",
-        "the database did not go back in time"
-    );
+async fn the_database_is_refused(api: &Api, postgres: &Server) -> anyhow::Result<()> {
+    let closed = "SELECT count(*) FROM messages WHERE status = 'delivered'";
+    anyhow::ensure!(postgres.sql(closed).await? == "0", "the database did not go back in time");
 
-    let plain = json!({ "target_service": "billing", "message_type": "plain", "content": 1 });
-    api.call_with_key(Method::POST, "/messages", Some("plain"), Some(&plain)).await?.success()?;
-    consume(api, "billing", "plain").await.map(drop)
+    let plain =
+        json!({ "target_service": "mail", "message_type": "plain", "content": 1, "delay_seconds": 3_600 });
+    wait::until("messages are refused", DELIVERY_TIMEOUT, async || {
+        Ok((api.call_once(Method::POST, "/messages", None, Some(&plain)).await?.status == 503).then_some(()))
+    })
+    .await
 }
 
 /// The first leader dies after it has found the loss, and before it has recorded it.

@@ -17,7 +17,9 @@ use tokio::time::sleep;
 
 use super::content::{Content, Trouble};
 use super::services::{CHECK_BACK_PATH, decision};
-use super::world::{ARCHIVE, BALANCE, DEFERRING, PULLED, PUSHED, STRICT, SUBSCRIBERS, TOPIC, World, change};
+use super::world::{
+    ARCHIVE, BALANCE, DEFERRING, PULLED, PUSHED, SLOW, STRICT, SUBSCRIBERS, TOPIC, World, change,
+};
 
 /// How many jobs of each kind may be under way. Those that hang at a frozen node must not stop the load.
 const CONCURRENCY: usize = 16;
@@ -64,7 +66,7 @@ impl<'a> Job<'a> {
             Work::Impatient => self.send_once().await,
             Work::Batch | Work::Backlog => self.batch(BATCH_SIZE).await,
             Work::Ordered | Work::Strict | Work::Publication => self.send_in_order().await,
-            Work::Pulled | Work::Deferred => self.send().await.map(drop),
+            Work::Pulled | Work::Deferred | Work::Slow => self.send().await.map(drop),
             Work::Request => self.request().await,
             Work::Held => self.hold().await,
             Work::Cancelled => self.cancel().await,
@@ -80,6 +82,7 @@ impl<'a> Job<'a> {
             Work::Publication => (TOPIC, 200),
             Work::Pulled => (PULLED, 200),
             Work::Deferred => (DEFERRING, 200),
+            Work::Slow => (SLOW, 200),
             Work::Backlog => (ARCHIVE, 2_000),
             _ => (PUSHED, 200),
         };

@@ -94,6 +94,9 @@ async fn begin(stage: &mut Stage, fault: &Fault, node: usize) -> anyhow::Result<
             stage.cluster.nodes[node].disk().start(shim::Fault::NoSpace)?;
             "cannot write".to_owned()
         }
+        HungDisk => hang_disk(stage, node).await?,
+        PostgresCut => cut_off_postgres(stage, node).await?,
+        RabbitMqAlarm => return raise_alarm(stage, node).await,
         EmptiedNode => {
             stage.cluster.kill(node).await?;
             stage.cluster.nodes[node].erase()?;
@@ -125,6 +128,9 @@ async fn end(stage: &mut Stage, kind: FaultKind, node: usize) -> anyhow::Result<
             stage.launch(node)
         }
         RollingRestart => Ok(()),
+        HungDisk => stage.cluster.nodes[node].disk().clear_fault(shim::Fault::Hang),
+        PostgresCut => stage.postgres_proxy().map(|proxy| proxy.set_blocked(&[])),
+        RabbitMqAlarm => server(stage, kind)?.admin().limit_memory(0.6).await,
         Partition | InboundCut | OutboundCut | Delay => {
             for proxy in &stage.proxies {
                 proxy.set_blocked(&[]);
@@ -184,6 +190,37 @@ async fn disturb_network(stage: &Stage, kind: FaultKind, node: usize) -> anyhow:
     .await
 }
 
+async fn hang_disk(stage: &Stage, node: usize) -> anyhow::Result<String> {
+    let disk = stage.cluster.nodes[node].disk();
+    disk.start(shim::Fault::Hang)?;
+
+    wait::until("a write hangs", READY_TIMEOUT, async || {
+        Ok(disk.has_hung()?.then(|| "waits for its disk".to_owned()))
+    })
+    .await
+}
+
+async fn cut_off_postgres(stage: &Stage, node: usize) -> anyhow::Result<String> {
+    let proxy = stage.postgres_proxy()?;
+    let before = proxy.disturbed();
+    proxy.set_blocked(&[node as u8 + 1]);
+
+    wait::until("a statement meets the fault", READY_TIMEOUT, async || {
+        Ok((proxy.disturbed() > before).then(|| "has its traffic to PostgreSQL held up".to_owned()))
+    })
+    .await
+}
+
+async fn raise_alarm(stage: &Stage, node: usize) -> anyhow::Result<String> {
+    server(stage, RabbitMqAlarm)?.admin().limit_memory(0.0).await?;
+
+    wait::until("the broker blocks a node", READY_TIMEOUT, async || {
+        let is_blocked = metric(&stage.cluster, node, "hub_rabbitmq_blocked").await? > 0.0;
+        Ok(is_blocked.then(|| "the broker blocks its publishers".to_owned()))
+    })
+    .await
+}
+
 async fn step_clock(stage: &Stage, node: usize, seconds: i64) -> anyhow::Result<String> {
     stage.cluster.nodes[node].disk().step_clock(seconds)?;
     wait::until("the node sees that its clock is off", READY_TIMEOUT, async || {
@@ -207,7 +244,7 @@ async fn stop_server(stage: &Stage, kind: FaultKind) -> anyhow::Result<String> {
 fn server(stage: &Stage, kind: FaultKind) -> anyhow::Result<&Server> {
     let servers = stage.servers.as_ref().context("the store is built in")?;
     match kind {
-        RabbitMqRestart => servers.rabbitmq(),
+        RabbitMqRestart | RabbitMqAlarm => servers.rabbitmq(),
         RedisRestart => servers.redis(),
         _ => Ok(&servers.postgres),
     }

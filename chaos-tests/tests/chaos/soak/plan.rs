@@ -1,7 +1,8 @@
 //! Which faults happen when: a pure function of seed, duration and store.
 //!
 //! A run is a series of episodes. In each, a fault of the nodes meets one of the network, and at times a clock step or the restart of
-//! a server. Each round of episodes has every kind of fault, so even the shortest run has.
+//! a server. Other episodes have a single long fault, during which work must go on.
+//! Each round of episodes has every kind of fault, so even the shortest run has.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +20,8 @@ const NODE_FAULTS: [FaultKind; 7] = [Kill, Freeze, PowerCut, Blackout, FullDisk,
 /// For all episodes but the rolling restart, which needs every node to get ready.
 const NETWORK_FAULTS: [FaultKind; 6] = [Partition, Partition, Partition, InboundCut, OutboundCut, Delay];
 const SERVER_FAULTS: [FaultKind; 3] = [PostgresRestart, RabbitMqRestart, RedisRestart];
+/// Long enough for the checker to demand progress.
+const LONG_FAULT: Duration = Duration::from_secs(35);
 const CLOCK_STEPS_PER_ROUND: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +32,18 @@ pub(super) enum Store {
 }
 
 impl Store {
+    /// The faults that get an episode of their own in each round.
+    fn long_faults(self) -> &'static [FaultKind] {
+        match self {
+            Self::BuiltIn => &[HungDisk],
+            Self::Servers => &[HungDisk, PostgresCut, RabbitMqAlarm, RabbitMqRestart],
+        }
+    }
+
+    fn episodes_per_round(self) -> usize {
+        NODE_FAULTS.len() + self.long_faults().len()
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::BuiltIn => "built-in",
@@ -82,7 +97,7 @@ pub(super) enum Role {
 impl Plan {
     pub(super) fn new(seed: u64, duration: Duration, store: Store) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let per_round = NODE_FAULTS.len() as u32;
+        let per_round = store.episodes_per_round() as u32;
         let rounds = (duration.div_duration_f64(EPISODE * per_round) as u32).max(1);
         let length = duration / (rounds * per_round);
 
@@ -92,12 +107,18 @@ impl Plan {
             for kinds in combinations(&mut rng, store, spares_first_node) {
                 episodes.push(Episode::new(&mut rng, &kinds, store, length, spares_first_node));
             }
+            for kind in store.long_faults() {
+                let episode = Episode::new(&mut rng, &[*kind], store, length, spares_first_node);
+                episodes.push(Episode { overlap: LONG_FAULT, ..episode });
+            }
         }
 
-        // The shortest run must not leave it to chance whether a leader dies or freezes.
-        for fault in episodes.iter_mut().take(NODE_FAULTS.len()).flat_map(|episode| &mut episode.faults) {
+        // The shortest run must not leave it to chance whether a leader dies, freezes or is impaired.
+        for fault in
+            episodes.iter_mut().take(store.episodes_per_round()).flat_map(|episode| &mut episode.faults)
+        {
             match fault.kind {
-                Kill | Freeze => fault.victim = Role::Leader,
+                Kill | Freeze | HungDisk | PostgresCut => fault.victim = Role::Leader,
                 PowerCut => fault.victim = Role::ControlLeader,
                 _ => {}
             }
@@ -109,7 +130,7 @@ impl Plan {
     /// never is.
     pub(super) fn is_too_late(&self, number: usize, elapsed: Duration) -> bool {
         let end = if self.episodes[number].spares_first_node { self.duration } else { self.duration / 2 };
-        number >= NODE_FAULTS.len() && elapsed > end
+        number >= self.store.episodes_per_round() && elapsed > end
     }
 
     pub(super) fn kinds(&self) -> Vec<FaultKind> {
@@ -202,21 +223,23 @@ fn the_seed_alone_chooses_the_faults() {
 }
 
 #[test]
-fn the_shortest_plan_has_every_kind_of_fault_and_none_alone() {
-    for (seed, (store, kinds)) in (0..100).zip([(Store::BuiltIn, 12), (Store::Servers, 15)].iter().cycle()) {
+fn the_shortest_plan_has_every_kind_of_fault_and_only_long_ones_alone() {
+    for (seed, (store, kinds)) in (0..100).zip([(Store::BuiltIn, 13), (Store::Servers, 18)].iter().cycle()) {
         let plan = Plan::new(seed, Duration::ZERO, *store);
         assert_eq!(plan.kinds().len(), *kinds);
-        assert!(plan.episodes.iter().all(|episode| episode.faults.len() > 1));
+        assert!(
+            plan.episodes.iter().all(|episode| episode.faults.len() > 1 || episode.overlap == LONG_FAULT)
+        );
     }
 }
 
 #[test]
 fn a_slow_run_keeps_its_first_round_and_its_second_half() {
-    let plan = Plan::new(1, EPISODE * 28, Store::BuiltIn);
+    let plan = Plan::new(1, EPISODE * 32, Store::BuiltIn);
     let kept =
         |elapsed| (0..plan.episodes.len()).filter(|number| !plan.is_too_late(*number, elapsed)).count();
 
-    assert_eq!(kept(plan.duration / 2), 28);
-    assert_eq!(kept(plan.duration), 21);
-    assert_eq!(kept(2 * plan.duration), 7);
+    assert_eq!(kept(plan.duration / 2), 32);
+    assert_eq!(kept(plan.duration), 24);
+    assert_eq!(kept(2 * plan.duration), 8);
 }

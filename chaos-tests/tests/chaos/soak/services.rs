@@ -13,14 +13,17 @@ use hyper::{Request, Response};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 
 use super::consumers::{self, LEASE_SECONDS};
 use super::content::Delivery;
-use super::world::{DEFERRING, World};
+use super::world::{DEFERRING, SLOW, World};
 use crate::patterns::server::serve;
 
 /// Long enough that faults meet attempts, and that a message which comes too soon is seen to.
 pub(super) const WORK: Duration = Duration::from_millis(50);
+const SLOW_WORK: Duration = Duration::from_millis(400);
+const SLOW_WORKERS: usize = 2;
 
 /// A sender's decision and the message's key follow, so that a check-back carries its own answer.
 pub(super) const CHECK_BACK_PATH: &str = "/check/";
@@ -31,7 +34,10 @@ pub(super) async fn serve_pushes(world: &World) -> anyhow::Result<()> {
     let history = Arc::clone(&world.history);
     let (queue, deferred) = mpsc::unbounded();
 
-    let server = serve(listener, move |request| respond(request, Arc::clone(&history), queue.clone()));
+    let slow_workers = Arc::new(Semaphore::new(SLOW_WORKERS));
+    let server = serve(listener, move |request| {
+        respond(request, Arc::clone(&history), queue.clone(), Arc::clone(&slow_workers))
+    });
     let worker = deferred.for_each_concurrent(None, async |delivery: Delivery| {
         world.report(&delivery.id, consumers::finish(world, &delivery).await);
     });
@@ -45,6 +51,7 @@ async fn respond(
     request: Request<Incoming>,
     history: Arc<Recorder>,
     deferred: UnboundedSender<Delivery>,
+    slow_workers: Arc<Semaphore>,
 ) -> anyhow::Result<Response<String>> {
     let check_back = request.uri().path().strip_prefix(CHECK_BACK_PATH).and_then(|rest| rest.split_once('/'));
     if let Some((state, key)) = check_back {
@@ -67,7 +74,13 @@ async fn respond(
         return Ok(Response::builder().status(202).header("hub-defer", LEASE_SECONDS).body(String::new())?);
     }
 
-    tokio::time::sleep(WORK).await;
+    if delivery.target_service == SLOW {
+        let _worker = slow_workers.acquire().await?;
+        tokio::time::sleep(SLOW_WORK).await;
+    } else {
+        tokio::time::sleep(WORK).await;
+    }
+
     let (attempt, answer) = (delivery.attempt(), delivery.answer());
     let status = match answer {
         Answer::Done => 200,

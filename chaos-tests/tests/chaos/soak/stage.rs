@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::node::Node;
 use hub_chaos_tests::proxy::FaultProxy;
@@ -30,6 +31,7 @@ pub(super) struct Stage {
     /// One for each node.
     pub(super) proxies: Vec<FaultProxy>,
     pub(super) servers: Option<Servers>,
+    postgres_proxy: Option<FaultProxy>,
 }
 
 impl Stage {
@@ -39,6 +41,10 @@ impl Stage {
             Store::Servers => Some(Box::pin(Servers::launch(ServerSet::Everything)).await?),
         };
 
+        let (postgres_proxy, database_url) = servers
+            .as_ref()
+            .map(|servers| FaultProxy::to_server(servers.postgres.port(), &servers.postgres.url()))
+            .unzip();
         let library = shim::compile(dir.path())?;
         let (mut nodes, mut proxies) = (Vec::new(), Vec::new());
         for number in 1..=NODES {
@@ -50,10 +56,17 @@ impl Stage {
             for (name, value) in servers.iter().flat_map(Servers::environment) {
                 node.set_env(name, &value);
             }
+            if let Some(url) = &database_url {
+                node.set_env("DATABASE_URL", url);
+            }
             nodes.push(node);
             proxies.push(proxy);
         }
-        Ok(Self { cluster: Cluster::from_nodes(nodes).await?, proxies, servers })
+        Ok(Self { cluster: Cluster::from_nodes(nodes).await?, proxies, servers, postgres_proxy })
+    }
+
+    pub(super) fn postgres_proxy(&self) -> anyhow::Result<&FaultProxy> {
+        self.postgres_proxy.as_ref().context("the store is built in")
     }
 
     /// The index of the node that has this role now.

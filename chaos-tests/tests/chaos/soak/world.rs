@@ -24,6 +24,8 @@ const SENDER: &str = "sender";
 pub(super) const PUSHED: &str = "pushed";
 pub(super) const STRICT: &str = "strict";
 pub(super) const DEFERRING: &str = "deferring";
+/// It has few workers, and a slow handler.
+pub(super) const SLOW: &str = "slow";
 pub(super) const PULLED: &str = "pulled";
 /// A pull service that nobody polls before the last fault is over.
 pub(super) const ARCHIVE: &str = "archive";
@@ -69,7 +71,7 @@ impl World {
 
         let listener = TcpListener::bind((address::loopback(9), 0)).await?.into_std()?;
         let url = format!("http://{}", listener.local_addr()?);
-        let pushed = [PUSHED, STRICT, DEFERRING, SENDER].map(|name| (name, url.clone()));
+        let pushed = [PUSHED, STRICT, DEFERRING, SLOW, SENDER].map(|name| (name, url.clone()));
         for (name, url) in pushed.into_iter().chain(banks.iter().map(|bank| (&*bank.name, bank.url()))) {
             let ordering = if name == STRICT { "strict" } else { "skip_dead_letters" };
             let mut registration = Cluster::registration(name, &url);
