@@ -97,6 +97,12 @@ impl Unreadable {
         [Self::Type, Self::Content].into_iter().find(|part| part.error_class() == class)
     }
 
+    /// The part that has this [description](Self::describe).
+    #[must_use]
+    pub fn from_description(text: &str) -> Option<Self> {
+        [Self::Type, Self::Content].into_iter().find(|part| part.describe() == text)
+    }
+
     /// The `error_class` of the attempt.
     #[must_use]
     pub const fn error_class(self) -> &'static str {

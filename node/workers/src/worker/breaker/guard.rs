@@ -5,12 +5,23 @@ use std::sync::{Arc, OnceLock};
 use hub_core::breaker::{CallPermit, CallSample, CallSubject, CallTicket};
 use hub_core::concurrency::{LoadSignal, Ticket};
 use hub_core::delivery::{Evidence, Recurrence};
-use hub_core::id::ServiceName;
+use hub_core::id::{InstanceId, ServiceName};
 use hub_core::outlier::InstanceCall;
 use hub_core::registry::Service;
 use hub_core::time::Timestamp;
 
 use super::table::Shared;
+
+/// What the choice of an instance needs to know about a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EarlierAttempts<'a> {
+    /// The instances that have failed it, the latest last.
+    pub failed: &'a [InstanceId],
+    /// How often it has been retried.
+    pub retries: u32,
+    /// Whether the last instance could not read it.
+    pub was_unreadable: bool,
+}
 
 /// A delivery that its breaker let through. It either ends with a result or is dropped because it did not take place.
 #[must_use = "the call counts as cancelled once its guard is dropped"]
@@ -76,11 +87,13 @@ impl CallGuard {
         }
     }
 
-    /// Whether it may go to an instance that perhaps does not work: it is neither a probe nor a retry.
-    pub(super) fn allows_trial(&self) -> bool {
-        self.in_flight
-            .as_ref()
-            .is_some_and(|in_flight| in_flight.started.permit == CallPermit::Normal && !in_flight.is_retry)
+    /// Whether it may go to an instance that perhaps does not work. A probe may not, and a retry only if the message was unreadable:
+    /// that instance may be the only one that can read it, and no new message may come to try it.
+    pub(super) fn allows_trial(&self, earlier: EarlierAttempts<'_>) -> bool {
+        self.in_flight.as_ref().is_some_and(|in_flight| {
+            let is_first = !in_flight.is_retry && earlier.failed.is_empty();
+            in_flight.started.permit == CallPermit::Normal && (is_first || earlier.was_unreadable)
+        })
     }
 
     /// Records the chosen instance, once.

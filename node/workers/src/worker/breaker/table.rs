@@ -23,7 +23,7 @@ use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::guard::{CallDetails, CallGuard, InFlight};
+use super::guard::{CallDetails, CallGuard, EarlierAttempts, InFlight};
 use super::metrics::Metrics;
 use crate::worker::Registry;
 
@@ -276,15 +276,12 @@ impl Handle {
         self.0.wake_worker.notify_one();
     }
 
-    /// Chooses the instance for a delivery. Without `guard`, the call bypasses the breaker and may go to any instance. `failed`:
-    /// the instances that have failed it. `retries`: how often the message has been retried. `below`: a source of random
-    /// numbers.
+    /// Chooses the instance for a delivery. Without `guard`, the call bypasses the breaker and may go to any instance.
     pub fn choose_instance<'a>(
         &self,
         service: &'a Service,
         guard: Option<&CallGuard>,
-        failed: &[InstanceId],
-        retries: u32,
+        earlier: EarlierAttempts<'_>,
         load: impl Fn(&InstanceId) -> InstanceLoad,
         random_below: impl Fn(u64) -> u64,
     ) -> Option<&'a Instance> {
@@ -292,9 +289,9 @@ impl Handle {
 
         self.0.with(service, |_, target, context| {
             let options = PickOptions {
-                failed,
-                allow_trial: failed.is_empty() && guard.allows_trial(),
-                prefer_fewest_failures: retries > 1
+                failed: earlier.failed,
+                allow_trial: guard.allows_trial(earlier),
+                prefer_fewest_failures: earlier.retries > 1
                     || target.local.window().consecutive() >= context.config.failure_threshold,
                 now: context.now,
             };

@@ -57,8 +57,13 @@ fn a_message_that_fails_again_and_again_goes_to_an_instance_that_works() {
     let choose = |retries, chance: u64| {
         let permit = begin(&handle, &service);
         let below = |bound| bound * chance / 4;
-        let instance =
-            handle.choose_instance(&service, Some(&permit), &[], retries, |_| InstanceLoad::default(), below);
+        let instance = handle.choose_instance(
+            &service,
+            Some(&permit),
+            super::EarlierAttempts { retries, ..Default::default() },
+            |_| InstanceLoad::default(),
+            below,
+        );
         (permit, instance.unwrap().url.clone())
     };
     for (chance, url) in (0..).zip(&urls[..3]) {
@@ -92,7 +97,13 @@ fn the_service_waits_for_an_instance_that_asked_for_a_pause_only_if_no_other_wor
             let permit = begin(&handle, &service);
             let below = |bound| bound / 2;
             handle
-                .choose_instance(&service, Some(&permit), &[], 0, |_| InstanceLoad::default(), below)
+                .choose_instance(
+                    &service,
+                    Some(&permit),
+                    super::EarlierAttempts::default(),
+                    |_| InstanceLoad::default(),
+                    below,
+                )
                 .unwrap();
             permit.finish(call);
         };

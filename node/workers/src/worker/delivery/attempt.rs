@@ -30,7 +30,7 @@ use super::gone::{GoneReporter, GoneScope};
 use super::metrics::Metrics;
 use super::shared::{InstanceGuard, Shared, SlotGuard};
 use super::slots::ResponseSummary;
-use crate::worker::breaker::{CallDetails, CallGuard};
+use crate::worker::breaker::{CallDetails, CallGuard, EarlierAttempts};
 use crate::worker::dead_letter_log::DeadLetterEvent;
 
 /// After a fault of the hub itself (name server down, address not allowed, out of file handles), this node does not call the
@@ -181,11 +181,9 @@ impl AttemptRunner {
             target.map_or_else(InstanceLoad::default, |target| target.instances.load(id, now))
         };
         let random_below = |bound| self.ids.random_below(bound);
-        let retries = claimed.retry_count;
-        self.shared
-            .breakers
-            .choose_instance(service, Some(guard), &failed, retries, load, random_below)
-            .cloned()
+        let was_unreadable = claimed.last_error.as_deref().and_then(Unreadable::from_description).is_some();
+        let earlier = EarlierAttempts { failed: &failed, retries: claimed.retry_count, was_unreadable };
+        self.shared.breakers.choose_instance(service, Some(guard), earlier, load, random_below).cloned()
     }
 
     async fn attempt(

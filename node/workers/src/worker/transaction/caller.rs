@@ -26,7 +26,7 @@ use tracing::Instrument;
 use super::limiter::{BreakerBypass, CallLimiter, CallLimiters, CallSlot};
 use super::metrics::Metrics;
 use crate::worker::Registry;
-use crate::worker::breaker::{self, CallGuard};
+use crate::worker::breaker::{self, CallGuard, EarlierAttempts};
 
 /// The timeout of a call that does not set one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -357,8 +357,7 @@ impl ParticipantCaller {
         let Some(instance) = self.breakers.choose_instance(
             &service,
             guard.as_ref(),
-            &[],
-            0,
+            EarlierAttempts::default(),
             |_| InstanceLoad::default(),
             below,
         ) else {

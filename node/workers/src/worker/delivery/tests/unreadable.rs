@@ -98,3 +98,19 @@ async fn a_new_type_reaches_one_canary_among_ten_instances_within_ten_attempts()
     assert_eq!(count(&harness, Status::Delivered), 50);
     assert!(harness.queue.rows().iter().all(|row| row.ends.len() <= 10));
 }
+
+#[tokio::test(start_paused = true)]
+async fn retries_alone_bring_back_an_ejected_instance_that_has_the_handler() {
+    let old = Target::start(|_| no_handler(422)).await;
+    let new = Target::start(|call| Action::Status(if call < 6 { 502 } else { 200 })).await;
+    let harness = harness(&[&old.url, &new.url]).await;
+
+    for _ in 0..5 {
+        harness.send(harness.message("shop"));
+    }
+    sleep(4 * SECOND).await;
+    assert_eq!(count(&harness, Status::Delivered), 0, "the new instance is ejected");
+
+    sleep(90 * SECOND).await;
+    assert_eq!(count(&harness, Status::Delivered), 5);
+}
