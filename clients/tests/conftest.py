@@ -1,3 +1,4 @@
+import os
 import sqlite3
 import subprocess
 from contextlib import closing
@@ -23,6 +24,15 @@ def reset_sdk():
 @pytest.fixture(scope="module")
 def server():
     with HubServer() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def released_server():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MESSAGE_HUB_BIN", os.environ["MESSAGE_HUB_RELEASED"])
+        server = HubServer()
+    with server:
         yield server
 
 

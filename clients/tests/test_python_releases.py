@@ -1,6 +1,5 @@
 """What the hub learns from a release that cannot read a message, or that fails."""
 
-import os
 import socket
 import threading
 from contextlib import contextmanager
@@ -11,19 +10,10 @@ from pydantic import TypeAdapter
 from werkzeug.serving import make_server
 
 from message_hub import Message, Receiver, Reject, SQLiteDatabase
-from message_hub.testing import HubServer, deliver
+from message_hub.testing import deliver
 from support import SECRET, ended, pull_service, unique_name, until
 
 by_push_and_pull = pytest.mark.parametrize("mode", ["push", "pull"])
-
-
-@pytest.fixture(scope="module")
-def released_server():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("MESSAGE_HUB_BIN", os.environ["MESSAGE_HUB_RELEASED"])
-        server = HubServer()
-    with server:
-        yield server
 
 
 @contextmanager

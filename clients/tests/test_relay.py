@@ -410,3 +410,20 @@ def test_a_saga_waits_for_a_relay_that_can_start_it_and_a_repeat_starts_no_secon
         outbox.wait_for()
     assert until(lambda: contents(target)) == ["step"]
     assert len(target.call("GET", f"/sagas?idempotency_key={target.service}")["items"]) == 1
+
+
+@only_sqlite
+def test_a_saga_row_stays_pending_while_the_hub_is_unavailable(server, outbox):
+    starts = []
+
+    def refuse_sagas(path, headers, body):
+        if not path.endswith("/sagas"):
+            return 204
+        starts.append(body)
+        return 503
+
+    outbox.insert(json.dumps({"saga": {"steps": []}}))
+    with http_server(refuse_sagas) as url, outbox.relay(server.env | {"MESSAGE_HUB_URL": url}):
+        until(lambda: len(starts) > 1)
+
+    assert outbox.column("status") == ["pending"]

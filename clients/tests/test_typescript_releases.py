@@ -1,22 +1,10 @@
 """Messages that a TypeScript service cannot read, with this hub and with that of the last release."""
 
-import os
-
 import pytest
 
-from message_hub.testing import HubServer
 from support import ended, service, until
 
 pytestmark = pytest.mark.parametrize("variant", ["node:express", "node:pull"])
-
-
-@pytest.fixture(scope="module")
-def released_server():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("MESSAGE_HUB_BIN", os.environ["MESSAGE_HUB_RELEASED"])
-        server = HubServer()
-    with server:
-        yield server
 
 
 @pytest.mark.parametrize("version", ["server", "released_server"])

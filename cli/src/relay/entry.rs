@@ -18,7 +18,7 @@ const MAX_NAME_CHARS: usize = 129;
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 #[derive(Debug)]
-pub(super) enum Payload {
+pub(super) enum RowPayload {
     /// JSON text.
     Message(String),
     Saga(Box<SagaStart>),
@@ -29,7 +29,7 @@ pub(super) struct ParsedRow {
     pub(super) context: MessageContext,
     pub(super) attempts: u32,
     /// What to send, with the same bytes in each round, or why there is nothing.
-    pub(super) payload: Result<Payload, String>,
+    pub(super) payload: Result<RowPayload, String>,
     /// The service or topic.
     pub(super) target: String,
     /// The ordering key, with the target in which it counts.
@@ -62,19 +62,19 @@ impl ParsedRow {
         } else if !IdempotencyKey::is_valid(&id.idempotency_key) {
             Err("the column idempotency_key must have 1 to 255 characters".to_owned())
         } else if fields.contains_key("saga") {
-            SagaStart::parse(text, &context, sender).map(|start| Payload::Saga(Box::new(start)))
+            SagaStart::parse(text, &context, sender).map(|start| RowPayload::Saga(Box::new(start)))
         } else {
-            Ok(Payload::Message(with_sender(text, &fields, sender)))
+            Ok(RowPayload::Message(with_sender(text, &fields, sender)))
         };
         Self { id, context, attempts, payload, target, key }
     }
 
     pub(super) fn message(&self) -> Option<&str> {
-        if let Ok(Payload::Message(text)) = &self.payload { Some(text) } else { None }
+        if let Ok(RowPayload::Message(text)) = &self.payload { Some(text) } else { None }
     }
 
     pub(super) fn saga(&self) -> Option<&SagaStart> {
-        if let Ok(Payload::Saga(start)) = &self.payload { Some(start) } else { None }
+        if let Ok(RowPayload::Saga(start)) = &self.payload { Some(start) } else { None }
     }
 }
 

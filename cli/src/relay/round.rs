@@ -175,8 +175,8 @@ impl Relay {
             for ((index, _), result) in rows.iter().zip(results) {
                 match result {
                     Ok(()) => batch.record(&[*index], vec![None]),
-                    // This includes a 403: a token without the scope for sagas still sends messages.
-                    Err(Error::Refused(problem)) if problem.status != 401 => {
+                    // This includes a 403: a token without the scope for sagas still sends messages. A 5xx is not the row's fault.
+                    Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
                         batch.record(&[*index], vec![Some(*problem)])
                     }
                     Err(error) => failure = Some(error),

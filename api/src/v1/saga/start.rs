@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, SagaCommand};
-use hub_core::id::SagaId;
+use hub_core::id::{SagaId, ServiceName};
 use hub_core::message::Priority;
 use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
 
@@ -84,7 +84,9 @@ pub(super) async fn start(
     if let Some((name, _)) = &key
         && let Some(first) = FoundSaga::by_key(&hub, &caller.0.subject, name, deadline).await?
     {
-        if first.saga.definition.key != key {
+        let same_bodies = equivalent_bodies(&body.bytes, caller.0.service.as_ref());
+        let first_body = first.saga.definition.key.as_ref().map(|(_, fingerprint)| *fingerprint);
+        if !same_bodies.iter().any(|body| Some(fingerprint(body)) == first_body) {
             return Err(Refused::KeyReused.into());
         }
         drop(body);
@@ -100,6 +102,17 @@ pub(super) async fn start(
     let found = FoundSaga::from_change(submit(&hub, hub.ids.request_id(), command, deadline).await??)?;
     let is_repeat = found.saga.id != id;
     rate_limits.add_headers(respond(&hub, &caller, found, is_repeat, long_poll).await)
+}
+
+/// The body with and without the default sender as its first field. The SDKs name it in a direct call, but not in their outbox.
+fn equivalent_bodies(body: &[u8], default_sender: Option<&ServiceName>) -> Vec<Vec<u8>> {
+    let Some((sender, fields)) = default_sender.zip(body.strip_prefix(b"{")) else {
+        return vec![body.to_vec()];
+    };
+
+    let sender = format!(r#""sender_service":"{sender}","#).into_bytes();
+    let others = fields.strip_prefix(&*sender).unwrap_or(fields);
+    vec![[b"{", others].concat(), [b"{", &*sender, others].concat()]
 }
 
 async fn respond(
@@ -119,4 +132,21 @@ async fn respond(
         mark_replayed(&mut response);
     }
     Ok(long_poll.finish(response))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeat_may_add_or_leave_out_only_the_default_sender() {
+        let shop = "shop".parse().unwrap();
+        let same = [r#"{"steps":[]}"#, r#"{"sender_service":"shop","steps":[]}"#].map(Vec::from);
+
+        for body in &same {
+            assert_eq!(equivalent_bodies(body, Some(&shop)), same);
+        }
+        let other_sender = equivalent_bodies(br#"{"sender_service":"mail","steps":[]}"#, Some(&shop));
+        assert!(other_sender.iter().all(|body| !same.contains(body)));
+    }
 }

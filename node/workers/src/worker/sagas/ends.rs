@@ -14,7 +14,7 @@ const BATCH_SIZE: usize = 50;
 
 /// The sagas as they were when this leader had stored all their end messages.
 #[derive(Default)]
-struct Announced {
+struct AnnouncedSagas {
     sagas: Sagas,
     /// The database may have lost them if it has gone back in time since.
     rewound_at: Option<Timestamp>,
@@ -23,7 +23,7 @@ struct Announced {
 /// Stores end messages during one term of a leader.
 pub(super) struct EndAnnouncer<'a> {
     ports: &'a Ports,
-    announced: Mutex<Announced>,
+    announced: Mutex<AnnouncedSagas>,
 }
 
 impl<'a> EndAnnouncer<'a> {
@@ -46,7 +46,7 @@ impl<'a> EndAnnouncer<'a> {
         let mut announced = self.announced.lock().await;
         let current = {
             let state = self.ports.registry.borrow();
-            Announced { sagas: state.sagas.clone(), rewound_at: state.database.rewound_at }
+            AnnouncedSagas { sagas: state.sagas.clone(), rewound_at: state.database.rewound_at }
         };
         if announced.rewound_at != current.rewound_at {
             announced.sagas = Sagas::default();
