@@ -28,15 +28,18 @@ const TASK: TaskKind = TaskKind {
 /// Connects to the broker, if one is configured. The store is built with the returned publisher.
 ///
 /// # Errors
-/// The broker permanently refuses this hub, with a code.
+/// The broker permanently refuses a new node, with a code.
 pub(super) async fn open(
     context: &NodeContext,
     node: NodeId,
     state: &watch::Receiver<State>,
 ) -> Result<Option<Broker>, CodedError> {
     let Some(options) = options(&context.config)? else { return Ok(None) };
+
+    // At the first start, a refusal is a mistake in the settings. Later, it must not keep a working node down.
+    let is_first_start = !state.borrow().members.contains_key(&node);
     match check_broker(context, options.clone(), state).await {
-        Err(error) if error.is_permanent() => return Err(coded_error(error)),
+        Err(error) if error.is_permanent() && is_first_start => return Err(coded_error(error)),
         Err(error) => {
             warn!(reason = chain(&error), "waiting for the broker; delivering from PostgreSQL meanwhile")
         }

@@ -1,10 +1,10 @@
-//! Brokers that a hub cannot work with: it refuses to start, and logs the code once.
+//! Brokers that a hub cannot work with: a new node refuses to start, and logs the code once.
 
 use hub_chaos_tests::support::TARGETS;
 use hub_chaos_tests::{doctor, scenario};
 use hub_test_servers::{Kind, Namespace};
 
-use super::startup_errors::{Hubs, is_ready, refuses};
+use super::startup_errors::{Hubs, is_ready};
 
 const LOGIN: &str = "message_hub";
 
@@ -78,7 +78,7 @@ fn a_right_that_is_missing_at_the_broker_is_named() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_queue_that_is_another_is_named() -> anyhow::Result<()> {
+fn a_queue_with_other_arguments_is_named_and_keeps_no_node_from_restarting() -> anyhow::Result<()> {
     scenario::run_concurrently("refused-queue", async |folder| {
         let pair = Namespaces::find().await?;
         let mut hubs = Hubs::new(folder)?;
@@ -106,6 +106,16 @@ fn a_queue_that_is_another_is_named() -> anyhow::Result<()> {
              {{new, _}} = rabbit_amqqueue:declare({queue}, true, false, [], none, Me)"
         );
         pair.broker.admin().eval(&other).await?;
-        refuses(&mut node, &environment, "HUB-2026", &format!("message-hub.{target}")).await
+
+        let found = doctor::run_doctor(&node.data(), &environment).await?;
+        let problem = super::degraded::find_problem(&found, "rabbitmq")?;
+        anyhow::ensure!(
+            problem.code.as_deref() == Some("HUB-2026") && problem.found.contains(target),
+            "{problem:?}"
+        );
+
+        node.start(&[]).await?;
+        is_ready(&node).await?;
+        harness.delivers(target).await
     })
 }
