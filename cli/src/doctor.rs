@@ -1,11 +1,19 @@
 //! `doctor`: checks everything that a node needs. Prints one line for each part, with the cure if something is wrong.
 
+use std::path::Path;
+use std::time::Duration;
+
+use hub_core::port::{Check, CheckStatus};
 use hub_node::config::{self, ServeFlags};
+use hub_node::data_folder::Endpoints;
 use hub_node::doctor::{Finding, diagnose};
+use message_hub_client::Options;
 use serde_json::json;
 
 use super::args::OutputArgs;
-use super::{Exit, Failure, Output};
+use super::{Exit, Failure, Output, health};
+
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Look at everything a node with these settings needs: its folder, its peers, the servers it uses. Nothing is changed. Exit
 /// code 1 if a node could not work so.
@@ -21,7 +29,12 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let findings: Vec<Finding> = match config::load(&args.flags.inputs()) {
         Ok(loaded) => {
             let doubts = loaded.warnings.iter().map(Finding::from_warning);
-            doubts.chain(diagnose(&loaded.config).await).collect()
+            let mut findings: Vec<_> = doubts.chain(diagnose(&loaded.config).await).collect();
+            // Otherwise, the node would only repeat what was found.
+            if !findings.iter().any(Finding::is_failing) {
+                findings.extend(ask_running_node(&loaded.config.node.data).await);
+            }
+            findings
         }
         Err(errors) => {
             errors.0.iter().map(|problem| Finding::failing("configuration", problem.code, problem)).collect()
@@ -35,4 +48,28 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let document = serde_json::to_value(&findings).unwrap_or_else(|_| json!([]));
     Output::new(args.output.output).rows(&["PART", "STATUS", "FOUND", "CURE"], &rows, &document)?;
     if findings.iter().any(Finding::is_failing) { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
+}
+
+/// Only a running node knows whether its database is the current one, whether its writes end, and how far away its peers are.
+async fn ask_running_node(folder: &Path) -> Option<Finding> {
+    let url = Endpoints::read(folder)?.rest_url.parse().ok()?;
+    let client =
+        Options { urls: vec![url], token: None, timeout: NODE_TIMEOUT, authorities: None }.build().ok()?;
+    let mut checks = health::fetch_checks(&client.one_round()).await?;
+
+    let problems = [
+        (Check::STORE, CheckStatus::Failing),
+        (Check::PROGRESS, CheckStatus::Failing),
+        (Check::DISTANCE, CheckStatus::Degraded),
+    ];
+    problems.into_iter().find_map(|(name, status)| {
+        let check = checks.remove(name).filter(|check| check.status == status.as_str())?;
+        Some(Finding {
+            part: "running node",
+            status: status.as_str(),
+            found: check.detail,
+            cure: None,
+            code: None,
+        })
+    })
 }

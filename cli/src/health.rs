@@ -55,19 +55,27 @@ async fn fetch_status(client: &Client, output: Output, path: &str) -> Result<Nod
     Ok(NodeStatus { status, text })
 }
 
-/// Why a node is degraded; `None` if it no longer is, or does not answer again.
-async fn degraded_reason(client: &Client) -> Option<String> {
+/// One check of `/health`.
+#[derive(Deserialize)]
+pub(super) struct Check {
+    pub(super) status: String,
+    pub(super) detail: String,
+}
+
+/// The checks of a node by their names; `None` if it does not answer.
+pub(super) async fn fetch_checks(client: &Client) -> Option<BTreeMap<String, Check>> {
     #[derive(Deserialize)]
     struct Health {
         checks: BTreeMap<String, Check>,
     }
-    #[derive(Deserialize)]
-    struct Check {
-        status: String,
-        detail: String,
-    }
-    let response = client.within(REASON_TIMEOUT).send(Call::get("/health")).await;
-    let Health { checks } = response.ok()?.json().ok()?;
+
+    let Health { checks } = client.send(Call::get("/health")).await.ok()?.json().ok()?;
+    Some(checks)
+}
+
+/// Why a node is degraded; `None` if it no longer is, or does not answer again.
+async fn degraded_reason(client: &Client) -> Option<String> {
+    let checks = fetch_checks(&client.within(REASON_TIMEOUT)).await?;
     let degraded = checks.into_iter().filter(|(_, check)| check.status == DEGRADED);
     let reasons: Vec<String> = degraded.map(|(name, check)| format!("{name}: {}", check.detail)).collect();
     (!reasons.is_empty()).then(|| one_line(&reasons.join("; ")))

@@ -217,6 +217,8 @@ impl Check {
     pub const STORE: &'static str = "store";
     /// The name of the check with which a node reports that its writes to disk do not end.
     pub const PROGRESS: &'static str = "progress";
+    /// The name of the check with which a node reports that another is too far away.
+    pub const DISTANCE: &'static str = "distance";
     /// The name of the check with which a leader reports followers that do not catch up.
     pub const REPLICATION: &'static str = "replication";
     /// The name of the check with which a node reports that its replica differs from the others.

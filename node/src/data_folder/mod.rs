@@ -14,19 +14,18 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+pub use database::DatabasePin;
 use hub_core::error::{Code, code};
 use hub_core::id::NodeId;
 use hub_core::port::Group;
 use hub_core::time::Timestamp;
+pub use promise::PromiseStore;
 use serde::{Deserialize, Serialize};
+pub use successor::Successor;
 
 use crate::error::CodedError;
 use crate::identity::{Identity, VERSION};
 use crate::store_kind::StoreKind;
-
-pub use database::DatabasePin;
-pub use promise::PromiseStore;
-pub use successor::Successor;
 
 const IDENTITY_FILE: &str = "identity.json";
 const ENDPOINTS_FILE: &str = "endpoints.json";
@@ -45,6 +44,14 @@ pub struct Endpoints {
     pub rest_url: String,
     /// `host:port` for other nodes.
     pub raft_addr: String,
+}
+
+impl Endpoints {
+    /// What the node in this folder has published; `None` if that cannot be read. A killed node leaves it behind.
+    #[must_use]
+    pub fn read(folder: &Path) -> Option<Self> {
+        read_json(&folder.join(ENDPOINTS_FILE)).ok()?
+    }
 }
 
 /// A data folder that only this process uses.

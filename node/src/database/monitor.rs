@@ -63,7 +63,7 @@ impl DatabaseStatus {
             ),
             Self::Refusing(reason) => (CheckStatus::Failing, reason.clone()),
             Self::Unreachable(reason) => {
-                (CheckStatus::Failing, format!("PostgreSQL does not answer: {reason}"))
+                (CheckStatus::Failing, format!("PostgreSQL does not answer, or cannot be used: {reason}"))
             }
         };
         Check { name: Check::STORE, status, detail }

@@ -67,5 +67,5 @@ fn too_distant(node: NodeId, profile: Profile) -> Check {
     let detail = format!(
         "round trips to node {node} take more than {limit} ms, which is too long for elections: {cure}"
     );
-    Check { name: "distance", status: CheckStatus::Degraded, detail }
+    Check { name: Check::DISTANCE, status: CheckStatus::Degraded, detail }
 }

@@ -190,7 +190,11 @@ pub(super) fn sort(findings: &mut [Finding]) {
 fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     let status = &command::cluster_status();
-    for (group, state) in inputs.cluster.groups().filter(|(_, group)| group.leader.is_none()) {
+    let own = inputs.readiness.troubles();
+
+    // A node whose disk hangs cannot store a vote, so it does not learn who leads.
+    let is_stalled = own.iter().any(|trouble| trouble.check == Check::PROGRESS);
+    for (group, state) in inputs.cluster.groups().filter(|(_, group)| group.leader.is_none() && !is_stalled) {
         let voters = state.voters.len();
         let explanation = format!(
             "{} has no leader: nothing can be written until a majority of its {voters} nodes answers",
@@ -212,7 +216,6 @@ fn cluster_findings(inputs: &Inputs<'_>) -> Vec<Finding> {
         };
         found.push(Finding { node: Some(id), ..finding });
     }
-    let own = inputs.readiness.troubles();
     found.extend(quorum_finding(inputs, &own));
     for node in inputs.cluster.nodes.iter().filter(|node| node.live) {
         let troubles = if node.id == inputs.cluster.node_id { &own } else { &node.troubles };
@@ -235,9 +238,10 @@ fn quorum_finding(inputs: &Inputs<'_>, own: &[Trouble]) -> Option<Finding> {
     if nodes.iter().any(|node| !node.live) {
         return None;
     }
-    // A refused certificate makes the cluster fragile, too, and has a finding of its own.
+    // A refused certificate or a hung disk makes the cluster fragile, too, and has a finding of its own.
     let mut troubles = nodes.iter().flat_map(|node| &node.troubles).chain(own);
-    let is_explained = troubles.any(|trouble| trouble.check == Check::RAFT_CERTIFICATE);
+    let is_explained =
+        troubles.any(|trouble| [Check::RAFT_CERTIFICATE, Check::PROGRESS].contains(&&*trouble.check));
     let (severity, explanation) = match (nodes.as_slice(), voters.len()) {
         (_, 3..) if inputs.is_fragile && !is_explained => {
             let is_catching_up = inputs.cluster.groups().any(|(_, group)| !group.catching_up.is_empty());
