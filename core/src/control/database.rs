@@ -21,7 +21,7 @@ const MAX_LOST_COMMITS: usize = 10_000;
 /// A point in the history of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    /// A random id. A leader takes a new one after each failure, so no write can stand in for one that was lost.
+    /// An id with a random part. A leader takes a new one after each failure, so no write can stand in for one that was lost.
     pub writer: Uuid,
     /// Rises with each marker of this writer.
     pub sequence: u64,

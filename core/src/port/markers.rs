@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::{ReadError, StoreError};
 use crate::control::{Formats, Marker, State};
@@ -24,6 +25,9 @@ pub enum MarkerStatus {
 /// The markers in a database.
 #[async_trait]
 pub trait MarkerStore: Send + Sync + 'static {
+    /// Turns a random id into the writer of the next marker. The result changes with each failover.
+    fn writer_id(&self, random: Uuid) -> Uuid;
+
     /// Writes `marker` if the database has `previous`. Returns whether it did. The marker is as durable as a message.
     async fn write_marker(
         &self,
@@ -32,7 +36,7 @@ pub trait MarkerStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<bool, StoreError>;
 
-    /// Looks for a marker. Fails on a standby, which may still get it.
+    /// Looks for a marker on all servers, over a new connection. Fails on a standby, which may still get it.
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError>;
 
     /// Those of these messages that the database lacks. Unlike the store's other reads, this works while a loss is not recorded yet.

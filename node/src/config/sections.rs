@@ -210,7 +210,8 @@ settings! {
         /// Connection limit of one node.
         connections: u32 = "20",
         /// The id of a database that this node may continue with although its messages were in another one. A node that
-        /// finds another database, or an emptied one, refuses to start and names this id.
+        /// finds another database, or an emptied one, refuses to start and names this id. It also allows a former primary, so
+        /// remove it afterwards.
         accept_database: Option<Uuid> = "",
     }
 

@@ -57,6 +57,9 @@ use crate::{VERSION, auth};
 
 /// Time limit for the other nodes to report their clocks at the start.
 const CLOCK_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a starting node tries to learn the newest marker, and the backoff between its tries.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
+const MARKER_BACKOFF: Duration = Duration::from_millis(50);
 /// Time limit for running work when the node stops at once. Most of it is waiting for something that is gone.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of the drain limit that is reserved for handing over the leaderships: at most a quarter of it.
@@ -154,6 +157,7 @@ impl Node {
         let (cluster, handles) = control_port(&context, &transport, &groups, &peers, &cache, fenced);
         start_clock_sync(&context, &endpoints, &groups, &peers, &handles)?;
         start_state_watchers(&context, &transport, &groups, &handles, &peers, &cache)?;
+        wait_for_newest_marker(&context, &groups).await;
         let targets = targets(&context, own_ports, &groups);
         let (health, consumers) =
             start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
@@ -251,14 +255,20 @@ impl Node {
             tokio::time::sleep(delay).await;
             let reserved = TRANSFER_RESERVE.min(settings.node.drain_limit / 4);
             context.stop_stage(Stage::Work, deadline.checked_sub(reserved).unwrap_or(deadline)).await;
-            let is_live = |node| peers.live().contains(&node);
+
+            // An unready node takes over only if there is no other.
+            let is_ready = |node| !peers.troubles(node).iter().any(|trouble| trouble.failing);
+            let may_lead = |node| {
+                let live = peers.live();
+                live.contains(&node) && (is_ready(node) || !live.into_iter().any(is_ready))
+            };
             let transfers = handles.iter().map(|handle| {
                 let name = handle.group.as_str();
                 transfer_leadership(
                     name,
                     &*handle.admin,
                     endpoints.node_id,
-                    &is_live,
+                    &may_lead,
                     &*context.clock,
                     deadline,
                 )
@@ -304,6 +314,22 @@ fn endpoints(identity: &Identity, advertised: &AdvertisedAddrs) -> Endpoints {
 async fn wait_for_own_admission(mut state: watch::Receiver<State>, node: NodeId) {
     // The channel closes only if the control group has failed, and that stops the node.
     let _closed = state.wait_for(|state| state.last_node >= node).await;
+}
+
+/// A node that was down during a failover knows only markers that the old primary has, too. Without a quorum, it serves anyway.
+async fn wait_for_newest_marker(context: &NodeContext, groups: &Groups) {
+    if groups.state.borrow().database.marker.is_none() {
+        return;
+    }
+
+    let deadline = context.clock.instant() + MARKER_TIMEOUT;
+    while let Err(error) = groups.control.read_barrier(deadline).await {
+        if context.clock.instant() >= deadline {
+            warn!(%error, "no leader has confirmed that this node's database is the current one");
+            return;
+        }
+        tokio::time::sleep(MARKER_BACKOFF).await;
+    }
 }
 
 async fn shut_down(transport: Transport) {

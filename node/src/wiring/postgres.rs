@@ -156,6 +156,7 @@ impl ControlReader for LinearizableState {
 fn options(context: &NodeContext, url: ServerUrl) -> postgres::Options {
     let mut options = postgres::Options::new(url);
     options.connections = context.config.postgres.connections;
+    options.accepted_database = context.config.postgres.accept_database;
     options.backlog = context.settings.select(|config| config.messages.backlog());
     options
 }

@@ -14,11 +14,13 @@ use parking_lot::Mutex;
 use secrecy::ExposeSecret as _;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
+use uuid::Uuid;
 
 use super::database_url::{DatabaseUrl, SessionTarget};
 use super::pool::CONNECT_TIMEOUT;
 use super::server_state::{ServerState, WrongServer};
 use super::setup::{ADVANCE_SEQUENCES, SetupError};
+use super::timeline::Timeline;
 use crate::ServerUrl;
 
 /// `pg_hba.conf` admits no such connection.
@@ -34,6 +36,8 @@ pub(crate) struct Connector {
     source: ServerUrl,
     application_name: &'static str,
     control: Option<Arc<dyn ControlReader>>,
+    /// The database that an operator accepts even on a former primary.
+    accepted: Option<Uuid>,
     accepts_loss: bool,
     state: Arc<Mutex<State>>,
 }
@@ -58,7 +62,14 @@ impl Connector {
         let source = source.into();
         let url = DatabaseUrl::parse(source.get().expose_secret()).map_err(SetupError::Url)?;
         let state = Arc::new(Mutex::new(State { url: Arc::new(url), chosen: None, current: None }));
-        Ok(Self { source, application_name: "message-hub", control: None, accepts_loss: false, state })
+        Ok(Self {
+            source,
+            application_name: "message-hub",
+            control: None,
+            accepted: None,
+            accepts_loss: false,
+            state,
+        })
     }
 
     pub(crate) fn with_application_name(self, application_name: &'static str) -> Self {
@@ -66,8 +77,12 @@ impl Connector {
     }
 
     /// Demands the newest marker of this control state.
-    pub(super) fn with_control(self, control: Option<Arc<dyn ControlReader>>) -> Self {
-        Self { control, ..self }
+    pub(super) fn with_control(
+        self,
+        control: Option<Arc<dyn ControlReader>>,
+        accepted: Option<Uuid>,
+    ) -> Self {
+        Self { control, accepted, ..self }
     }
 
     /// A connector that also takes a server that has lost writes, if no host has them.
@@ -83,6 +98,11 @@ impl Connector {
     /// The marker that a server must have.
     pub(super) fn marker(&self) -> Option<Marker> {
         self.control.as_ref()?.marker()
+    }
+
+    /// The timeline of the last server that had the cluster's marker.
+    pub(super) fn timeline(&self) -> Option<Timeline> {
+        self.state.lock().current.as_ref()?.timeline
     }
 
     /// Connects to the most current host. Whether that is current enough is for [`Self::verify`] to say.
@@ -102,9 +122,12 @@ impl Connector {
     pub(super) async fn verify(&self, connection: &mut PgConnection, marker: Marker) -> sqlx::Result<()> {
         let current = self.state.lock().current.clone();
         let server = ServerState::read(connection, Some(marker), current.as_ref()).await?;
-        match server.check(current.as_ref()) {
+        match server.check(marker, current.as_ref()) {
             Ok(()) => {}
             Err(WrongServer::Behind) if self.accepts_loss => return Ok(()),
+            Err(WrongServer::FormerPrimary(id)) if self.accepts_loss && self.accepted == Some(id) => {
+                return Ok(());
+            }
             Err(wrong) => return Err(sqlx::Error::InvalidArgument(wrong.to_string())),
         }
 

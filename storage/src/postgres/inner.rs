@@ -8,6 +8,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::accept::WriteQueue;
 use super::backlog::CounterShards;
 use super::claim::LeaseScanner;
+use super::connector::Connector;
 use super::load::LoadTracker;
 use super::options::{Options, Ports};
 use super::pool_handle::PoolHandle;
@@ -22,6 +23,7 @@ use crate::fair_queue::SharedFairQueue;
 pub(super) struct Inner {
     pub(super) options: Options,
     pub(super) ports: Ports,
+    pub(super) connector: Connector,
     /// Connections for the delivery of messages.
     pub(super) work: PoolHandle,
     /// Connections for users' reads, so that they never delay deliveries.

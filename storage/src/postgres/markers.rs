@@ -7,6 +7,7 @@ use hub_core::control::Marker;
 use hub_core::id::MessageId;
 use hub_core::port::{MarkerStatus, MarkerStore, StoreError};
 use hub_core::time::Timestamp;
+use uuid::Uuid;
 
 use super::error::PgError;
 use super::inner::Inner;
@@ -70,6 +71,10 @@ pub(super) async fn may_lack_writes(inner: &Inner, message: MessageId, deadline:
 
 #[async_trait]
 impl MarkerStore for Store {
+    fn writer_id(&self, random: Uuid) -> Uuid {
+        self.inner().connector.timeline().map_or(random, |timeline| timeline.writer(random))
+    }
+
     async fn write_marker(
         &self,
         previous: Option<Marker>,
@@ -94,13 +99,13 @@ impl MarkerStore for Store {
 
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError> {
         let pool = &self.inner().work;
-        match find(pool, marker, deadline).await {
-            Ok(MarkerStatus::Missing { .. }) | Err(PgError::Unreachable(_)) => {
-                find(&pool.accepting_loss(), marker, deadline).await
+        match find(&pool.accepting_loss(), marker, deadline).await {
+            // The server may allow no further connection.
+            Err(_) if matches!(find(pool, marker, deadline).await, Ok(MarkerStatus::Present)) => {
+                Ok(MarkerStatus::Present)
             }
-            found => found,
+            found => found.map_err(PgError::into_read_error),
         }
-        .map_err(PgError::into_read_error)
     }
 
     async fn missing_messages(

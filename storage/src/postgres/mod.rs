@@ -66,6 +66,7 @@ mod store;
 mod sweep;
 mod tables;
 mod text;
+mod timeline;
 mod transaction_projection;
 mod unpublished;
 mod views;

@@ -32,6 +32,8 @@ use crate::fair_queue::SharedFairQueue;
 pub struct Options {
     /// `postgres://user:password@host:port/database?sslmode=…`
     pub url: ServerUrl,
+    /// The id of a database that may be used even if its server is a former primary.
+    pub accepted_database: Option<uuid::Uuid>,
     /// Maximum number of connections of this node, at least 4; default 16. A quarter of them serves reads.
     pub connections: u32,
     /// Maximum number of concurrent flushes, 1 to 8; default 4.
@@ -67,6 +69,7 @@ impl Options {
     pub fn new(url: impl Into<ServerUrl>) -> Self {
         Self {
             url: url.into(),
+            accepted_database: None,
             connections: 16,
             flushers: 4,
             backlog: BacklogLimits::default().into(),
@@ -81,13 +84,14 @@ impl Options {
     /// # Errors
     /// [`SetupError::Url`].
     pub fn build(self, ports: Ports) -> Result<(Service, Store), SetupError> {
-        let connector = Connector::new(self.url.clone())?.with_control(ports.control.clone());
+        let connector =
+            Connector::new(self.url.clone())?.with_control(ports.control.clone(), self.accepted_database);
         let connections = self.connections.max(4);
         let reads = (connections / 4).max(1);
         // Where this process keeps its own counters.
         let first = i64::try_from(ports.ids.random_below(1 << 40)).unwrap_or(0);
         let first = (first << 22) + i64::try_from(ports.node.0 % 1_021).unwrap_or(0) * 4_096 + 1;
-        let pool = Arc::new(Pool::new(connector, connections, Arc::clone(&ports.clock)));
+        let pool = Arc::new(Pool::new(connector.clone(), connections, Arc::clone(&ports.clock)));
         let (promotions, promotion_requests) = tokio::sync::mpsc::unbounded_channel();
         let inner = Arc::new(Inner {
             work: PoolHandle::new(&pool, connections - reads - 1).with_metrics(ports.metrics.for_use("work")),
@@ -103,6 +107,7 @@ impl Options {
             fair_queues: SharedFairQueue::default(),
             lease_scanner: LeaseScanner::default(),
             retention: retention::Progress::default(),
+            connector,
             options: self,
             ports,
         });

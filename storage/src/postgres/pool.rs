@@ -35,7 +35,7 @@ const MIN_PURGE_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections are closed at about this age, one by one, so that a node that starts while the server is full gets its share.
 const MAX_LIFETIME: Duration = Duration::from_secs(300);
-/// A connection in use is checked for the newest marker this often, and at once if another leader has written that.
+/// A connection in use is checked for the newest marker this often, and at once after a failover or an election.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the module.

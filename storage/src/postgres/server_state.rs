@@ -5,6 +5,8 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 use uuid::Uuid;
 
+use super::timeline::Timeline;
+
 const SERVER: &str = "SELECT pg_postmaster_start_time()::text AS started_at, pg_is_in_recovery() AS is_standby, \
      to_regclass('markers') IS NOT NULL AND to_regclass('database_id') IS NOT NULL AS has_tables";
 
@@ -24,15 +26,7 @@ pub(super) struct ServerState {
     database: Option<Uuid>,
     /// The time of its newest marker.
     marked_at: Option<i64>,
-    timeline: Option<Timeline>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Timeline {
-    /// The same for a primary and its standbys.
-    system: i64,
-    /// Rises with each promotion.
-    number: i64,
+    pub(super) timeline: Option<Timeline>,
 }
 
 /// Why a server must not be used.
@@ -43,10 +37,10 @@ pub(super) enum WrongServer {
     )]
     Behind,
     #[error(
-        "the server is a former primary, and lacks the writes since the failover: make the new primary reachable, or restart all \
-         nodes to accept the loss"
+        "the server is a former primary, and lacks the writes since the failover: make the new primary reachable. If it is gone \
+         for good, restart the nodes with MESSAGE_HUB_POSTGRES__ACCEPT_DATABASE={0}"
     )]
-    FormerPrimary,
+    FormerPrimary(Uuid),
     #[error("the server has another database than the one that holds this cluster's messages")]
     OtherDatabase,
 }
@@ -83,7 +77,7 @@ impl ServerState {
         } else if !state.is_standby
             && let Some(row) = unless_refused(connection.fetch_one(TIMELINE).await)?
         {
-            state.timeline = Some(Timeline { system: row.try_get(0)?, number: row.try_get(1)? });
+            state.timeline = Some(Timeline::new(row.try_get(0)?, row.try_get(1)?));
         }
         Ok(state)
     }
@@ -94,17 +88,19 @@ impl ServerState {
     }
 
     /// `current` is the last server that had the cluster's marker.
-    pub(super) fn check(&self, current: Option<&Self>) -> Result<(), WrongServer> {
+    pub(super) fn check(&self, marker: Marker, current: Option<&Self>) -> Result<(), WrongServer> {
         // A standby takes no writes, and may still get the marker.
         if self.has_marker || self.is_standby {
             return Ok(());
         }
-        let Some(current) = current else { return Err(WrongServer::Behind) };
 
-        Err(match self.timeline.zip(current.timeline) {
-            _ if self.database != current.database => WrongServer::OtherDatabase,
-            Some((own, newest)) if own.system == newest.system && own.number < newest.number => {
-                WrongServer::FormerPrimary
+        if current.is_some_and(|current| current.database != self.database) {
+            return Err(WrongServer::OtherDatabase);
+        }
+
+        Err(match (self.database, self.timeline, Timeline::of_writer(marker.writer)) {
+            (Some(database), Some(own), Some(newest)) if own.precedes(newest) => {
+                WrongServer::FormerPrimary(database)
             }
             _ => WrongServer::Behind,
         })
@@ -141,7 +137,7 @@ mod tests {
     fn without_marker(system: i64, number: i64) -> ServerState {
         ServerState {
             database: Some(Uuid::from_u128(1)),
-            timeline: Some(Timeline { system, number }),
+            timeline: Some(Timeline::new(system, number)),
             ..ServerState::default()
         }
     }
@@ -149,17 +145,25 @@ mod tests {
     #[test]
     fn a_server_without_the_marker_is_refused_with_its_cause() {
         let current = ServerState { has_marker: true, ..without_marker(7, 2) };
+        let marker = Marker { writer: Timeline::new(7, 2).writer(Uuid::nil()), sequence: 1 };
         let other = ServerState { database: Some(Uuid::from_u128(2)), ..without_marker(7, 2) };
 
-        assert_eq!(current.check(Some(&current)), Ok(()));
-        assert_eq!(without_marker(7, 1).check(Some(&current)), Err(WrongServer::FormerPrimary));
+        assert_eq!(current.check(marker, Some(&current)), Ok(()));
         assert_eq!(
-            without_marker(7, 3).check(Some(&current)),
+            without_marker(7, 1).check(marker, None),
+            Err(WrongServer::FormerPrimary(Uuid::from_u128(1)))
+        );
+        assert_eq!(
+            without_marker(7, 3).check(marker, Some(&current)),
             Err(WrongServer::Behind),
             "a promoted standby"
         );
-        assert_eq!(without_marker(8, 1).check(Some(&current)), Err(WrongServer::Behind), "a restored dump");
-        assert_eq!(other.check(Some(&current)), Err(WrongServer::OtherDatabase));
+        assert_eq!(
+            without_marker(8, 1).check(marker, Some(&current)),
+            Err(WrongServer::Behind),
+            "a restored dump"
+        );
+        assert_eq!(other.check(marker, Some(&current)), Err(WrongServer::OtherDatabase));
     }
 
     #[test]

@@ -178,7 +178,15 @@ pub(super) async fn an_expired_lease_counts_as_a_retry_and_its_ack_still_counts(
     let id = harness.send_one("puller").await?;
     harness.take_one("puller").await?;
     harness.advance(LEASE).await?;
-    ensure_eq!(harness.consumers.due_targets().await?, [service("puller")?], "due targets");
+    // A search in the background may have locked the row to end the same lease.
+    let is_due = async {
+        while harness.consumers.due_targets().await? != [service("puller")?] {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        CaseResult::Ok(())
+    };
+    let found = tokio::time::timeout(Duration::from_secs(10), is_due).await;
+    ensure!(matches!(found, Ok(Ok(()))), "the target did not become due: {found:?}");
     let again = harness.take_one("puller").await?;
     ensure_eq!((again.claim.attempt, again.retry_count), (2, 1), "attempt and retries");
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::proxy::FaultProxy;
 use hub_chaos_tests::support::TARGETS;
-use hub_chaos_tests::{scenario, wait};
+use hub_chaos_tests::{doctor, scenario, wait};
 use hub_test_servers::{Kind, Server};
 use hyper::Method;
 use serde_json::json;
@@ -52,6 +52,11 @@ fn an_outage_of_postgres_refuses_writes_causes_no_election_and_leaves_the_same_d
                 .filter(|id| !id.is_empty()))
         })
         .await?;
+        let transaction =
+            api.post("/transactions", &json!({ "timeout_seconds": 3_600 })).await?.text("id")?.to_owned();
+        let mut held = message();
+        held["transaction_id"] = json!(transaction);
+        api.post("/messages", &held).await?;
         let term = hub.cluster.view(0).await?.groups.control.term;
 
         postgres.stop().await?;
@@ -59,6 +64,7 @@ fn an_outage_of_postgres_refuses_writes_causes_no_election_and_leaves_the_same_d
         hub.refuses(0, "/messages", &message()).await?;
         hub.refuses(0, "/sagas", &saga("idle")).await?;
         hub.refuses(0, "/transactions", &json!({})).await?;
+        hub.refuses(0, &format!("/transactions/{transaction}/commit"), &json!({})).await?;
         tokio::time::sleep(HANDOVER_TIME).await;
 
         postgres.start().await?;
@@ -100,7 +106,7 @@ fn without_a_majority_postgres_carries_messages_while_publications_wait() -> any
 }
 
 #[test]
-fn an_old_primary_that_starts_again_gets_no_message() -> anyhow::Result<()> {
+fn an_old_primary_that_starts_again_gets_no_message_until_an_operator_accepts_it() -> anyhow::Result<()> {
     scenario::run_concurrently("old-primary", async |dir| {
         let postgres =
             Server::launch_with(Kind::PostgresHa, &["-c", "synchronous_standby_names=standby"]).await?;
@@ -108,7 +114,8 @@ fn an_old_primary_that_starts_again_gets_no_message() -> anyhow::Result<()> {
             let output = postgres.exec(&["psql", "-U", "message_hub", "-p", "5433", "-Atc", sql]).await?;
             output.lines().next().map(str::to_owned).context("a row")
         };
-        let mut hub = Hub::start(dir, 3, &[("DATABASE_URL", postgres.direct_url().await?)]).await?;
+        let environment = [("DATABASE_URL", postgres.direct_url().await?)];
+        let mut hub = Hub::start(dir, 3, &environment).await?;
         hub.completes_a_saga(0).await?;
 
         // This node misses the failover, so both servers have the newest marker that it knows.
@@ -124,13 +131,26 @@ fn an_old_primary_that_starts_again_gets_no_message() -> anyhow::Result<()> {
         hub.cluster.restart(absent).await?;
         hub.reaches(leader, &hub.delivers(absent).await?, "delivered").await?;
 
-        // Not even while it is the only server that answers.
+        // Not even while it is the only server that answers, and no process remembers the other.
         postgres.exec(&["pg_ctl", "stop", "-D", "/var/lib/postgresql/data/standby"]).await?;
+        hub.cluster.kill_all().await?;
+        hub.cluster.nodes.iter_mut().try_for_each(|node| node.launch(&[]))?;
+        hub.cluster.control_leader().await?;
         for node in 0..3 {
             hub.readiness_says(node, 503, "former primary").await?;
             hub.refuses(node, "/messages", &message()).await?;
         }
         anyhow::ensure!(on_old_primary("SELECT count(*) FROM messages").await? == stored);
-        Ok(())
+        let found = doctor::run_doctor(&hub.cluster.nodes[0].data(), &environment).await?;
+        anyhow::ensure!(found.iter().any(|finding| finding.found.contains("former primary")), "{found:#?}");
+
+        let id = on_old_primary("SELECT id FROM database_id").await?;
+        hub.cluster.kill_all().await?;
+        for node in &mut hub.cluster.nodes {
+            node.set_env("MESSAGE_HUB_POSTGRES__ACCEPT_DATABASE", &id);
+        }
+        hub.cluster.restart_all().await?;
+        hub.finding(0, "data_loss").await?;
+        hub.delivers(0).await.map(drop)
     })
 }

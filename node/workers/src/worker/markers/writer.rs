@@ -75,11 +75,15 @@ impl MarkerWriter {
         ports.control.read_barrier(ports.deadline()).await?;
         let mut previous = ports.registry.borrow().database.marker;
         // The store refuses all other calls to a database that lacks the marker.
-        if self.report_if_lost(previous).await? {
-            return Ok(());
+        if let Some(newest) = previous
+            && let MarkerStatus::Missing { since } =
+                self.shared.store.find_marker(newest, ports.deadline()).await?
+        {
+            return self.report_rewind(newest, since).await;
         }
 
-        let mut marker = Marker { writer: self.ids.request_id().0, sequence: 1 };
+        let series = self.ids.request_id().0;
+        let mut sequence = 1;
         let mut marked_changes = None;
 
         loop {
@@ -90,30 +94,24 @@ impl MarkerWriter {
                 is_needed = marked_changes.replace(changes) != Some(changes);
             }
 
-            if is_needed && self.shared.store.write_marker(previous, marker, ports.deadline()).await? {
+            if is_needed {
+                let marker = Marker { writer: self.shared.store.writer_id(series), sequence };
+                if !self.shared.store.write_marker(previous, marker, ports.deadline()).await? {
+                    // The next series reports the loss.
+                    return Ok(());
+                }
                 ports.propose(Command::Database(DatabaseCommand::Marked { previous, marker })).await?;
                 previous = Some(marker);
-                marker.sequence += 1;
+                sequence += 1;
 
                 for request in waiting.drain(..) {
                     // Its caller may have timed out.
                     let _ = request.send(());
                 }
-            } else if self.report_if_lost(previous).await? {
-                return Ok(());
             }
 
             let _requested_or_due =
                 tokio::time::timeout(CHECK_INTERVAL, requests.recv_many(&mut waiting, usize::MAX)).await;
-        }
-    }
-
-    /// Returns whether the database has lost the marker.
-    async fn report_if_lost(&self, newest: Option<Marker>) -> Result<bool, StepError> {
-        let Some(newest) = newest else { return Ok(false) };
-        match self.shared.store.find_marker(newest, self.shared.ports.deadline()).await? {
-            MarkerStatus::Present => Ok(false),
-            MarkerStatus::Missing { since } => self.report_rewind(newest, since).await.map(|()| true),
         }
     }
 
