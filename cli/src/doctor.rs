@@ -68,7 +68,7 @@ async fn ask_running_node(folder: &Path) -> Option<Finding> {
             part: "running node",
             status: status.as_str(),
             found: check.detail,
-            cure: None,
+            cure: Some("remove this cause; the node then recovers by itself".to_owned()),
             code: None,
         })
     })

@@ -10,7 +10,7 @@ use url::{Url, form_urlencoded};
 
 use super::certificates::TlsOptions;
 
-/// Half of what the pool allows for a login, so that the next host gets its turn.
+/// Half of what the pool allows for a login, so that a silent host leaves time to use another.
 const MAX_HOST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Which server is acceptable: `target_session_attrs`.
