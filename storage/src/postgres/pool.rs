@@ -502,7 +502,7 @@ mod tests {
     async fn few_connections_are_made_at_a_time() {
         let silent = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let url = format!("postgres://hub@{}/hub?sslmode=disable", silent.local_addr().unwrap());
-        let pool = Pool::new(Connector::new(&SecretString::from(url)).unwrap(), 20, Arc::new(RealClock));
+        let pool = Pool::new(Connector::new(SecretString::from(url)).unwrap(), 20, Arc::new(RealClock));
         let deadline = pool.now() + Duration::from_millis(300);
         let callers = (0..20).map(|_| pool.get(Purpose::Work, None, deadline, None));
         for got in futures::future::join_all(callers).await {

@@ -50,7 +50,7 @@ async fn wait_until_healthy(node: &Node) {
 
 /// The problem that `doctor` finds.
 async fn diagnosed_problem(db: &TestDatabase) -> String {
-    probe(&db.secret(), deadline()).await.unwrap().write_problem.unwrap_or_default()
+    probe(db.secret(), deadline()).await.unwrap().write_problem.unwrap_or_default()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -134,7 +134,7 @@ async fn a_result_that_breaks_a_constraint_is_refused_for_good_and_the_others_ca
 async fn a_standby_that_is_gone_is_named_and_holds_nobody_up() {
     let server = Server::launch(Kind::Postgres).await.unwrap();
     let db = TestDatabase { url: server.url() };
-    hub_storage::postgres::prepare(&db.secret(), deadline()).await.unwrap();
+    hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
     let node = Node::start(&db.url, 1);
     let mut sent = vec![send(&node).await];
     server.sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'").await.unwrap();
@@ -162,7 +162,7 @@ async fn a_standby_that_is_gone_is_named_and_holds_nobody_up() {
 async fn a_message_that_waits_for_a_standby_is_unknown() {
     let server = Server::launch(Kind::Postgres).await.unwrap();
     let db = TestDatabase { url: server.url() };
-    hub_storage::postgres::prepare(&db.secret(), deadline()).await.unwrap();
+    hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
     // Set before any session starts.
     server.sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'").await.unwrap();
     server.sql("SELECT pg_reload_conf()").await.unwrap();
@@ -189,7 +189,7 @@ async fn a_full_disk_is_named() {
     server.sql("CREATE TABLESPACE small LOCATION '/dev/shm/disk'").await.unwrap();
     server.sql("ALTER DATABASE message_hub SET default_tablespace = small").await.unwrap();
     let db = TestDatabase { url: server.url() };
-    hub_storage::postgres::prepare(&db.secret(), deadline()).await.unwrap();
+    hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
     let node = Node::start(&db.url, 1);
     let mut sent = vec![send(&node).await];
     let fill =

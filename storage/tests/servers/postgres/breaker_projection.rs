@@ -46,7 +46,7 @@ fn external_statement(url: &str, statement: &'static str) -> Arc<dyn Fn() -> Ext
 async fn copies_in_postgres_pass_every_case() {
     let db = TestDatabase::with_manual_clock().await;
     let of = |generation| {
-        PgBreakerProjection::new(&db.secret(), generation, Arc::new(ManualClock::default())).unwrap()
+        PgBreakerProjection::new(db.secret(), generation, Arc::new(ManualClock::default())).unwrap()
     };
     let cases = cases();
     for case in &cases {
@@ -72,7 +72,7 @@ async fn copies_in_postgres_pass_every_case() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_locks_the_table_holds_up_the_copies_only_for_a_moment() {
     let db = TestDatabase::with_manual_clock().await;
-    let copies = PgBreakerProjection::new(&db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
+    let copies = PgBreakerProjection::new(db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
     let one = || vec![breaker_snapshot("a".parse().unwrap(), 5, true)];
     let mut outsider = db.connect().await;
@@ -89,7 +89,7 @@ async fn whoever_locks_the_table_holds_up_the_copies_only_for_a_moment() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_that_was_restored_is_found_out() {
     let db = TestDatabase::with_manual_clock().await;
-    let copies = PgBreakerProjection::new(&db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
+    let copies = PgBreakerProjection::new(db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
     copies.write(vec![breaker_snapshot("a".parse().unwrap(), 5, true)], 10, deadline()).await.unwrap();
     db.sql("CREATE TABLE backup AS TABLE circuit_breaker_state").await;

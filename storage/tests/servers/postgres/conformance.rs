@@ -69,7 +69,7 @@ mod exclusive {
         server.exec(&["ha", "pooler", "server_idle_timeout=1"]).await.unwrap();
 
         let tables = TestDatabase { url: server.url() };
-        prepare(&tables.secret(), deadline()).await.unwrap();
+        prepare(tables.secret(), deadline()).await.unwrap();
         tables.sql(suite::INSTALL_MANUAL_CLOCK).await;
         run_all_cases(tables).await;
     }

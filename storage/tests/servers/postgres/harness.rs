@@ -37,7 +37,7 @@ impl TestDatabase {
 
     pub(crate) async fn migrated() -> Self {
         let db = Self::empty().await;
-        postgres::prepare(&db.secret(), deadline()).await.unwrap();
+        postgres::prepare(db.secret(), deadline()).await.unwrap();
         db
     }
 

@@ -35,7 +35,7 @@ const VACUUM_ANALYZE: &str = "VACUUM ANALYZE";
 async fn waiting_rows_are_not_walked_over() {
     let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    prepare(SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(FAVOR_PARALLEL_PLANS).await.unwrap();
     connection.execute(AssertSqlSafe(internals::session_settings())).await.unwrap();
@@ -110,7 +110,7 @@ fn walk(value: &Value, visit: &mut impl FnMut(&Value)) {
 async fn messages_are_found_by_their_primary_key_after_a_vacuum_of_empty_partitions() {
     let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    prepare(SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(VACUUM_ANALYZE).await.unwrap();
     connection.execute(AssertSqlSafe(internals::session_settings())).await.unwrap();
@@ -131,7 +131,7 @@ async fn messages_are_found_by_their_primary_key_after_a_vacuum_of_empty_partiti
 async fn claims_are_read_once_for_all_targets() {
     let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    prepare(SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(ALL_CLAIMED).await.unwrap();
     connection.execute(AssertSqlSafe(internals::session_settings())).await.unwrap();
@@ -182,7 +182,7 @@ fn lists() -> Vec<(Filter, &'static str)> {
 async fn each_query_uses_the_index_that_fits_its_filter() {
     let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
-    prepare(&SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
+    prepare(SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();
     let mut connection = PgConnection::connect(namespace.url()).await.unwrap();
     connection.execute(FEW_TARGETS).await.unwrap();
     connection.execute(AssertSqlSafe(internals::session_settings())).await.unwrap();

@@ -79,7 +79,7 @@ mod exclusive {
     async fn more_nodes_than_the_server_has_room_for_all_work() {
         let server = Server::launch_with(Kind::Postgres, &["-c", "max_connections=20"]).await.unwrap();
         let db = TestDatabase { url: server.url() };
-        prepare(&db.secret(), deadline()).await.unwrap();
+        prepare(db.secret(), deadline()).await.unwrap();
         let nodes: Vec<Node> = (1..=6).map(|number| Node::start(&db.url, number)).collect();
         futures::future::join_all(nodes.iter().map(|node| send(node, 400))).await;
         for node in nodes {

@@ -23,7 +23,7 @@ const REFUSE_OTHER_SETTINGS: &str = "CREATE FUNCTION check_settings() RETURNS tr
 async fn use_store(db: &TestDatabase, node: &Node) {
     db.sql(REFUSE_OTHER_SETTINGS).await;
 
-    let projection = PgBreakerProjection::new(&db.secret(), 1, Arc::new(RealClock)).unwrap();
+    let projection = PgBreakerProjection::new(db.secret(), 1, Arc::new(RealClock)).unwrap();
     projection.finish(Some(Vec::new()), 1, deadline()).await.unwrap();
 
     node.accept(node.keyed_message("key")).await.unwrap();
@@ -40,7 +40,7 @@ async fn a_direct_connection_overrides_the_defaults_of_the_server() {
     use_store(&db, &node).await;
     node.stop().await;
 
-    assert!(!probe(&db.secret(), deadline()).await.unwrap().pooled);
+    assert!(!probe(db.secret(), deadline()).await.unwrap().pooled);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,10 +50,10 @@ async fn the_one_session_of_a_pooler_keeps_no_setting_and_no_lock_of_the_hub() {
     let db = TestDatabase { url: server.url() };
     let session = server.sql("SELECT pg_backend_pid()").await.unwrap();
 
-    prepare(&db.secret(), deadline()).await.unwrap();
+    prepare(db.secret(), deadline()).await.unwrap();
     let node = Node::start(&db.url, 1);
     use_store(&db, &node).await;
-    assert!(probe(&db.secret(), deadline()).await.unwrap().pooled);
+    assert!(probe(db.secret(), deadline()).await.unwrap().pooled);
 
     let settings = "SELECT name FROM pg_settings WHERE source = 'session' \
         AND name NOT IN ('application_name', 'client_encoding', 'DateStyle', 'TimeZone')";
@@ -84,7 +84,7 @@ async fn a_pooler_without_prepared_statements_is_refused_unless_it_pools_session
 async fn a_repeat_is_not_acknowledged_while_the_synchronous_standby_may_lack_its_message() {
     let server = Server::launch(Kind::PostgresHa).await.unwrap();
     let db = TestDatabase { url: server.url() };
-    prepare(&db.secret(), deadline()).await.unwrap();
+    prepare(db.secret(), deadline()).await.unwrap();
     let node = Node::start(&db.url, 1);
 
     // Visible on the primary alone, as after a restart during the wait for the standby.
@@ -107,10 +107,10 @@ async fn a_repeat_is_not_acknowledged_while_the_synchronous_standby_may_lack_its
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_refuses_its_wal_position_still_names_the_database() {
     let db = TestDatabase::migrated().await;
-    let before = position(&db.secret(), deadline()).await.unwrap();
+    let before = position(db.secret(), deadline()).await.unwrap();
     db.sql("ALTER FUNCTION pg_current_wal_lsn RENAME TO unavailable").await;
 
-    let after = position(&db.secret(), deadline()).await.unwrap();
+    let after = position(db.secret(), deadline()).await.unwrap();
 
     assert!(before.wal.is_some());
     assert_eq!((after.id, after.wal), (before.id, None));

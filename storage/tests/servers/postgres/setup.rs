@@ -50,7 +50,7 @@ async fn people_find_where_a_message_stands() {
     assert_eq!(db.query_i64(commented).await, 3);
     // The next start restores the view if it was removed, or if an older version had none.
     db.sql("DROP VIEW message_status CASCADE").await;
-    prepare(&db.secret(), deadline()).await.unwrap();
+    prepare(db.secret(), deadline()).await.unwrap();
     assert_eq!(db.query_i64("SELECT count(*) FROM message_status").await, 1);
 }
 
@@ -62,7 +62,7 @@ async fn what_a_newer_hub_migrated_is_left_alone() {
          VALUES (9000, 'of the future', true, '', 0)",
     )
     .await;
-    let error = prepare(&db.secret(), deadline()).await.unwrap_err();
+    let error = prepare(db.secret(), deadline()).await.unwrap_err();
     assert!(matches!(error, SetupError::SchemaTooNew { found: 9_000, .. }), "{error}");
     assert!(error.is_permanent());
 }
@@ -147,11 +147,11 @@ async fn a_user_without_the_right_to_create_tables_is_sufficient() {
     let unprivileged = unprivileged_user(&db).await;
     db.sql(DROP_ALL_PARTITIONS).await;
     assert_eq!(db.query_i64(COUNT_UPCOMING_PARTITIONS).await, 0);
-    prepare(&unprivileged.secret(), deadline()).await.unwrap();
+    prepare(unprivileged.secret(), deadline()).await.unwrap();
     assert_eq!(db.query_i64(COUNT_UPCOMING_PARTITIONS).await, 8, "today and a week");
     let node = Node::start(&unprivileged.url, 1);
     node.accept(node.message("target")).await.unwrap();
-    let report = probe(&unprivileged.secret(), deadline()).await.unwrap();
+    let report = probe(unprivileged.secret(), deadline()).await.unwrap();
     assert!(report.can_create_partitions && report.write_problem.is_none(), "{report:?}");
     assert_eq!(node.store.warning(), None);
     node.stop().await;
@@ -167,16 +167,16 @@ async fn a_user_that_cannot_create_partitions_causes_a_warning_at_once() {
     )
     .await;
     let unprivileged = unprivileged_user(&db).await;
-    prepare(&unprivileged.secret(), deadline()).await.unwrap();
-    assert!(!probe(&unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
+    prepare(unprivileged.secret(), deadline()).await.unwrap();
+    assert!(!probe(unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
     let node = Node::start(&unprivileged.url, 1);
     node.accept(node.message("target")).await.unwrap();
     wait_until("it is told", || async { node.store.warning().is_some_and(|why| why.contains("migrate")) })
         .await;
     node.stop().await;
     // The remedy that the warning names.
-    prepare(&db.secret(), deadline()).await.unwrap();
-    assert!(probe(&unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
+    prepare(db.secret(), deadline()).await.unwrap();
+    assert!(probe(unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
 }
 
 /// Leaves the tables as version 0.2 created them.
@@ -189,11 +189,11 @@ async fn a_user_that_cannot_add_columns_is_told_to_migrate_and_needs_no_new_gran
     let db = TestDatabase::migrated().await;
     db.sql(DROP_V0_3).await;
     let unprivileged = unprivileged_user(&db).await;
-    let error = prepare(&unprivileged.secret(), deadline()).await.unwrap_err();
+    let error = prepare(unprivileged.secret(), deadline()).await.unwrap_err();
     assert!(error.is_permanent() && error.to_string().contains("message-hub migrate"), "{error}");
 
-    prepare(&db.secret(), deadline()).await.unwrap();
-    prepare(&unprivileged.secret(), deadline()).await.unwrap();
+    prepare(db.secret(), deadline()).await.unwrap();
+    prepare(unprivileged.secret(), deadline()).await.unwrap();
     let node = Node::start(&unprivileged.url, 1);
     deliver_head(&node, node.accept(node.keyed_message("key")).await.unwrap().id).await;
     node.stop().await;
@@ -227,7 +227,7 @@ async fn an_upgraded_database_answers_queries_on_the_columns_of_the_design_guide
          DROP VIEW messages_jsonb; ALTER TABLE circuit_breaker_state DROP id; ALTER TABLE transactions DROP timeout_at"
     ))
     .await;
-    prepare(&db.secret(), deadline()).await.unwrap();
+    prepare(db.secret(), deadline()).await.unwrap();
     db.sql(begin).await;
     let node = Node::start(&db.url, 1);
     for content in [r#"{"a":1,"b":2}"#, r#"{"a":2}"#, r#"{"a":"\u0000"}"#] {

@@ -492,7 +492,7 @@ async fn a_copy_that_is_cut_off_goes_on() {
         assert!(matches!(&stopped, copy::Error::Target(ImportError::Interrupted(_))), "{stopped}");
         assert_eq!(proxy.cuts(), cuts + 1);
         // No hub takes it for whole.
-        let refused = prepare(&db.secret(), deadline()).await.unwrap_err();
+        let refused = prepare(db.secret(), deadline()).await.unwrap_err();
         assert!(matches!(refused, SetupError::UnfinishedCopy) && refused.is_permanent(), "{refused}");
         wait_until("the server has let go of it", async || {
             db.query_i64(
@@ -509,7 +509,7 @@ async fn a_copy_that_is_cut_off_goes_on() {
     assert_eq!(db.query_i64("SELECT count(*) FROM messages").await, 2_600);
     assert_eq!(db.query_i64("SELECT count(DISTINCT key) FROM idempotency").await, 2_600);
     db.assert_counters_match().await;
-    prepare(&db.secret(), deadline()).await.unwrap();
+    prepare(db.secret(), deadline()).await.unwrap();
     // Once more, it is said that it is done.
     let walk = Export::open(folder.path()).await.unwrap();
     let (_, state) = begin(&db, origin(&walk), false).await.unwrap();

@@ -34,7 +34,7 @@ async fn projected_rows(db: &TestDatabase) -> Vec<(i64, String, i64)> {
 }
 
 fn projection(db: &TestDatabase, generation: u64) -> PgTransactionProjection {
-    PgTransactionProjection::new(&db.secret(), generation, Arc::new(ManualClock::default())).unwrap()
+    PgTransactionProjection::new(db.secret(), generation, Arc::new(ManualClock::default())).unwrap()
 }
 
 fn one(number: i64, status: &str, version: i64) -> (i64, String, i64) {

@@ -28,7 +28,7 @@ pub(super) const LEASE: Duration = Duration::from_secs(20);
 /// A new database, migrated.
 pub(super) async fn database() -> String {
     let url = Namespace::on_shared(Server::Postgres).await.unwrap().url().to_owned();
-    postgres::prepare(&SecretString::from(url.clone()), deadline()).await.unwrap();
+    postgres::prepare(SecretString::from(url.clone()), deadline()).await.unwrap();
     url
 }
 
