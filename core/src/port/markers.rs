@@ -36,7 +36,7 @@ pub trait MarkerStore: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<bool, StoreError>;
 
-    /// Looks for a marker on all servers, over a new connection. Fails on a standby, which may still get it.
+    /// Looks for a marker on all servers. Fails on a standby, which may still get it.
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError>;
 
     /// Those of these messages that the database lacks. Unlike the store's other reads, this works while a loss is not recorded yet.

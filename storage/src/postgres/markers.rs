@@ -1,6 +1,6 @@
 //! The table `markers`, by which the cluster notices that the database went back in time.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::Marker;
@@ -14,6 +14,9 @@ use super::inner::Inner;
 use super::pool_handle::PoolHandle;
 use super::row;
 use super::store::Store;
+
+/// An open connection usually finds a marker within this time, so that no new one is needed.
+const POOL_HEAD_START: Duration = Duration::from_millis(250);
 
 const WRITE: &str = "WITH server AS (INSERT INTO servers (started_at, primary_since) \
      SELECT pg_postmaster_start_time(), CASE WHEN EXISTS (SELECT FROM servers) THEN hub_time($6) ELSE 'epoch' END ON CONFLICT DO NOTHING) \
@@ -99,12 +102,16 @@ impl MarkerStore for Store {
 
     async fn find_marker(&self, marker: Marker, deadline: Instant) -> Result<MarkerStatus, StoreError> {
         let pool = &self.inner().work;
-        match find(&pool.accepting_loss(), marker, deadline).await {
-            // The server may allow no further connection.
-            Err(_) if matches!(find(pool, marker, deadline).await, Ok(MarkerStatus::Present)) => {
-                Ok(MarkerStatus::Present)
-            }
-            found => found.map_err(PgError::into_read_error),
+        let pooled = find(pool, marker, deadline);
+        let on_any_server = async {
+            tokio::time::sleep(POOL_HEAD_START).await;
+            find(&pool.accepting_loss(), marker, deadline).await
+        };
+
+        // Either can use up the deadline: the pool while it refuses the server, and a new connection while a pooler is full.
+        tokio::select! {
+            Ok(MarkerStatus::Present) = pooled => Ok(MarkerStatus::Present),
+            found = on_any_server => found.map_err(PgError::into_read_error),
         }
     }
 
