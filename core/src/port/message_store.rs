@@ -403,6 +403,12 @@ pub trait MessageStore: Send + Sync + 'static {
         most: u32,
     ) -> Result<DeadGroups, StoreError>;
 
+    /// Whether the store may have lost writes about this message that the control state does not know of. Only a store whose
+    /// replicas can lag behind an acknowledgement has to find that out.
+    async fn may_lack_writes(&self, _id: MessageId, _deadline: Instant) -> bool {
+        false
+    }
+
     /// Cancels a message that no node holds a claim on.
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError>;
 

@@ -157,10 +157,10 @@ impl Database {
             warn_of_earlier_cluster(&store).await;
         }
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
             let status = self.poll(&store, version.clone()).await;
             self.log_status(&status);
             self.set_status(status);
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -124,10 +124,14 @@ impl MessageStore for Store {
             .map_err(PgError::into_read_error)
     }
 
+    async fn may_lack_writes(&self, id: MessageId, deadline: Instant) -> bool {
+        markers::may_lack_writes(&self.inner, id, deadline).await
+    }
+
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         Ok(match commands::cancel(&self.inner, id, deadline).await? {
             CancelOutcome::Cancelled { may_have_arrived: false } => CancelOutcome::Cancelled {
-                may_have_arrived: markers::may_lack_writes(&self.inner, id, deadline).await,
+                may_have_arrived: self.may_lack_writes(id, deadline).await,
             },
             outcome => outcome,
         })
