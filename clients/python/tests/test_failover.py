@@ -36,6 +36,12 @@ def test_an_atomic_batch_for_a_full_backlog_is_retried():
     assert start("a").on_response(problem(422, "HUB-1209", retry_after_ms=5000)) == 5
 
 
+def test_a_token_whose_key_the_hub_has_not_fetched_yet_is_retried():
+    response = problem(503, "HUB-1106")
+    response.headers["Retry-After"] = "3"
+    assert start("a").on_response(response) == 3
+
+
 def test_a_retry_after_beyond_the_timeout_fails_at_once():
     with pytest.raises(NotAcceptedError):
         start("a").on_response(problem(429, retry_after_ms=601_000))

@@ -11,7 +11,7 @@ export interface ClientOptions {
   service: string;
   /** The nodes; default: MESSAGE_HUB_URL, or else `http://127.0.0.1:8200`. */
   url?: string | string[];
-  /** Default: MESSAGE_HUB_TOKEN. A function is called before each request. */
+  /** A function is called before each request. Default: MESSAGE_HUB_TOKEN, or else MESSAGE_HUB_TOKEN_FILE. */
   token?: string | (() => string | Promise<string>);
   /** How long a call fails over and retries; default 30,000. */
   timeoutMs?: number;
@@ -37,14 +37,12 @@ function baseUrl(text: string): string {
   return url.origin + url.pathname.replace(/(\/api\/v1)?\/*$/, "");
 }
 
-export async function authorization(
-  source: NonNullable<ClientOptions["token"]>,
-): Promise<Record<string, string>> {
-  const token = clean(typeof source === "string" ? source : await source()).replace(/^Bearer /, "");
+export function parseToken(text: string): string {
+  const token = clean(text).replace(/^Bearer /, "");
   if (!/^[!-~]*$/.test(token)) {
     throw new TypeError("the token has a space, a line break or a non-ASCII character: copy it again");
   }
-  return token ? { authorization: `Bearer ${token}` } : {};
+  return token;
 }
 
 /** Returns the value, or throws unless it is within the range. */

@@ -146,7 +146,7 @@ export class Consumer {
 
   /** At the start, a refusal is a wrong setting. Later, a token or a registration may be about to return. */
   #isLastingRefusal(error: unknown): boolean {
-    if (!isRefusal(error)) {
+    if (!isRefusal(error) || (this.#hasReceived && this.transport.awaitsRenewal(error))) {
       this.#refusedSince = undefined;
       return false;
     }

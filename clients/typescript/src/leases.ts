@@ -72,7 +72,7 @@ export class Leases {
       try {
         return await this.#ack(lease, reply);
       } catch (error) {
-        if (isRefusal(error) || this.signal.aborted) throw error;
+        if ((isRefusal(error) && !this.transport.awaitsRenewal(error)) || this.signal.aborted) throw error;
         this.transport.logger.warn(`cannot ack ${lease.id}; retrying: ${String(error)}`);
       }
       await sleep(RETRY_MS, this.signal);

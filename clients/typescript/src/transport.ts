@@ -2,18 +2,12 @@
 
 import { randomBytes } from "node:crypto";
 
-import {
-  authorization,
-  inRange,
-  nodeUrls,
-  refuseUnknown,
-  type ClientOptions,
-  type Logger,
-} from "./config.js";
+import { inRange, nodeUrls, parseToken, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
 import { warnIfInTransaction } from "./direct-writes.js";
 import {
   codes,
   describe,
+  HubError,
   NotAcceptedError,
   RolledBackError,
   UnknownOutcomeError,
@@ -22,6 +16,7 @@ import {
 import { stringify } from "./json.js";
 import { inheritedHeaders } from "./propagation.js";
 import { DAY_MS, sleep, unlessAborted } from "./timers.js";
+import { TokenFile, tokenFromEnvironment } from "./token-file.js";
 import { untraced } from "./tracing.js";
 
 const INITIAL_BACKOFF_MS = 100;
@@ -47,7 +42,7 @@ interface FailedAttempt {
   mayHaveSucceeded: boolean;
   /** Absent if a retry would not help. */
   retryAfterMs?: number;
-  /** What the token function threw. */
+  /** What the token function or file threw. */
   tokenError?: Error;
 }
 
@@ -68,7 +63,7 @@ export class Transport {
   readonly logger: Logger;
   readonly timeoutMs: number;
   #urls: string[];
-  #token: NonNullable<ClientOptions["token"]>;
+  #token: NonNullable<ClientOptions["token"]> | TokenFile;
   /** The index of the node that is asked first. */
   #preferred = 0;
 
@@ -76,7 +71,7 @@ export class Transport {
     refuseUnknown(rest);
     this.logger = logger;
     this.#urls = nodeUrls(url);
-    this.#token = token ?? process.env.MESSAGE_HUB_TOKEN ?? "";
+    this.#token = token ?? tokenFromEnvironment(logger);
     this.timeoutMs = inRange("timeoutMs", timeoutMs, 1, DAY_MS);
   }
 
@@ -162,9 +157,20 @@ export class Transport {
     };
   }
 
-  /** Rejects for a malformed token, which no retry would help. */
+  /** Rejects for a wrong setting: a malformed token, or a file that has never had one. */
   async checkToken(): Promise<void> {
-    if (typeof this.#token === "string") await authorization(this.#token);
+    if (typeof this.#token !== "function") await this.#currentToken();
+  }
+
+  /** Whether the hub has refused a token that its file may yet replace. */
+  awaitsRenewal(error: unknown): boolean {
+    return this.#token instanceof TokenFile && error instanceof HubError && error.status === 401;
+  }
+
+  async #currentToken(): Promise<string> {
+    const source = this.#token;
+    if (source instanceof TokenFile) return source.current();
+    return parseToken(typeof source === "string" ? source : await source());
   }
 
   async #authorizedAttempt(
@@ -177,12 +183,12 @@ export class Transport {
       const timeout = isFunction
         ? AbortSignal.timeout(Math.ceil(Math.max(timeoutMs, MIN_ATTEMPT_MS)))
         : undefined;
-      const headers = await unlessAborted(authorization(this.#token), timeout);
-      for (const [name, value] of Object.entries(headers)) request.headers.set(name, value);
+      const token = await unlessAborted(this.#currentToken(), timeout);
+      if (token) request.headers.set("authorization", `Bearer ${token}`);
     } catch (error) {
-      if (!isFunction) throw error;
-      const problem = { detail: `the token function failed: ${String(error)}` };
-      return { problem, mayHaveSucceeded: false, retryAfterMs: 0, tokenError: error as Error };
+      if (!isFunction && !(this.#token instanceof TokenFile)) throw error;
+      const detail = isFunction ? `the token function failed: ${String(error)}` : (error as Error).message;
+      return { problem: { detail }, mayHaveSucceeded: false, retryAfterMs: 0, tokenError: error as Error };
     }
     return attempt(request, timeoutMs, signal);
   }

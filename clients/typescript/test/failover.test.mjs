@@ -53,6 +53,16 @@ test("a Retry-After beyond the timeout fails without another attempt", async (t)
   assert.equal(node.mock.callCount(), 1);
 });
 
+test("a token whose key the hub has not fetched yet is retried", async (t) => {
+  const node = t.mock.fn((_, response) => response.end('{"id":"7"}'));
+  node.mock.mockImplementationOnce((request, response) =>
+    problem(503, "HUB-1106")(request, response.setHeader("retry-after", "1")),
+  );
+
+  assert.equal(await (await client(t, [node])).send("b", "t", 1), "7");
+  assert.equal(node.mock.callCount(), 2);
+});
+
 test("a node that hangs leaves time for the next, which is then asked first", async (t) => {
   const hanging = t.mock.fn();
   const hub = await client(t, [hanging, (_, response) => response.end('{"id":"7"}')], { timeoutMs: 8000 });

@@ -35,6 +35,7 @@ class Hub:
     """A client that acts as `service`. Threads and forked processes can share it.
 
     `url`, `token` and `ca_file` default to MESSAGE_HUB_URL, MESSAGE_HUB_TOKEN and MESSAGE_HUB_CA_FILE.
+    Without a token, it reads the file MESSAGE_HUB_TOKEN_FILE for each request.
     Each call fails over between the nodes, and retries for `timeout` seconds.
     """
 

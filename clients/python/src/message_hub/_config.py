@@ -11,19 +11,17 @@ from weakref import WeakSet
 
 import httpx
 
+from ._errors import HubError
+from ._padding import clean
+from ._tokens import TokenFile, parse_token, token_from_environment
+
 Token = str | Callable[[], str]
 
 _DEFAULT_URL = "http://127.0.0.1:8200"
-# What env files and editors leave around a value.
-_PADDING = " \t\r\n\"'\ufeff"
-
-
-def clean(value: str) -> str:
-    return value.strip(_PADDING)
 
 
 class TokenError(Exception):
-    """The token function has failed. Its own error is the cause."""
+    """The token function or file has failed. Its own error is the cause."""
 
 
 @dataclass(eq=False)
@@ -43,7 +41,7 @@ class Config:
             raise ValueError("timeout must be more than 0 seconds")
         config = cls(
             urls=_parse_urls(url or os.environ.get("MESSAGE_HUB_URL", "")),
-            token=os.environ.get("MESSAGE_HUB_TOKEN", "") if token is None else token,
+            token=token_from_environment() if token is None else token,
             timeout=timeout,
             ca_file=ca_file or clean(os.environ.get("MESSAGE_HUB_CA_FILE", "")) or None,
         )
@@ -57,7 +55,19 @@ class Config:
         try:
             return _bearer(self.token())
         except Exception as error:
-            raise TokenError(f"the token function failed: {error}") from error
+            is_file = isinstance(self.token, TokenFile)
+            raise TokenError(str(error) if is_file else f"the token function failed: {error}") from error
+
+    def check_token(self) -> None:
+        """Raises for a wrong setting: a malformed token, or a file that has never had one."""
+        if isinstance(self.token, TokenFile):
+            self.token()
+        elif not callable(self.token):
+            parse_token(self.token)
+
+    def awaits_renewal(self, error: Exception) -> bool:
+        """Whether the hub has refused a token that its file may yet replace."""
+        return isinstance(self.token, TokenFile) and isinstance(error, HubError) and error.status == 401
 
     def ssl_context(self) -> ssl.SSLContext:
         context = httpx.create_ssl_context()
@@ -91,9 +101,7 @@ def _parse_urls(url: str | Sequence[str]) -> list[str]:
 
 
 def _bearer(token: str) -> dict[str, str]:
-    token = clean(token).removeprefix("Bearer ")
-    if not re.fullmatch(r"[!-~]*", token):
-        raise ValueError("the token has a space, a line break or a non-ASCII character: copy it again")
+    token = parse_token(token)
     return {"Authorization": f"Bearer {token}"} if token else {}
 
 

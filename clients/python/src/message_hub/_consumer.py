@@ -54,9 +54,7 @@ class Consumer:
             raise ValueError(f"concurrency must be 1 to {_MAX_CONCURRENCY}")
         if not receiver._handlers:
             raise ValueError("the receiver has no handler, so every message would become a dead letter")
-        if not callable(config.token):
-            # Raises for a malformed token, which no retry would help.
-            config.authorization()
+        config.check_token()
 
         self._config = config
         self._service = service
@@ -64,7 +62,7 @@ class Consumer:
         self._concurrency = concurrency
         self._lease_seconds = lease_seconds
         self._transport = AsyncTransport(config)
-        self._leases = Leases(self._transport, lease_seconds)
+        self._leases = Leases(config, self._transport, lease_seconds)
         # A job has a slot until its handler has ended and the hub has its result.
         self._slots: dict[asyncio.Future[Any], _Job] = {}
         # The messages whose result is still open.
@@ -167,7 +165,7 @@ class Consumer:
 
     def _is_lasting_refusal(self, error: Exception) -> bool:
         """At the start, a refusal is a wrong setting. Later, a token or registration may return."""
-        if not is_refusal(error):
+        if not is_refusal(error) or (self._has_received and self._config.awaits_renewal(error)):
             self._refused_since = None
             return False
         self._refused_since = self._refused_since or time.monotonic()

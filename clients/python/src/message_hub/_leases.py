@@ -7,6 +7,7 @@ from typing import Any
 
 from ._attempt import Attempt
 from ._calls import Call, path
+from ._config import Config
 from ._errors import MESSAGE_CONFLICT, NO_ROUTE, HubError
 from ._json import loads
 from ._outcome import DROPPED_REPLY, NO_REPLY, Failure
@@ -27,7 +28,8 @@ class Lease:
 
 
 class Leases:
-    def __init__(self, transport: AsyncTransport, seconds: int) -> None:
+    def __init__(self, config: Config, transport: AsyncTransport, seconds: int) -> None:
+        self._config = config
         self._transport = transport
         self._seconds = seconds
         self._pending_acks: set[Lease] = set()
@@ -67,7 +69,7 @@ class Leases:
             try:
                 return await self._ack(lease, reply)
             except Exception as error:
-                if is_refusal(error):
+                if is_refusal(error) and not self._config.awaits_renewal(error):
                     raise
                 logger.warning("cannot ack %s; retrying: %s", lease.message_id, error)
             await asyncio.sleep(_RETRY_SECONDS)

@@ -8,9 +8,9 @@ from urllib.parse import unquote
 
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from ._config import clean
 from ._json import loads
 from ._message import Message, from_envelope
+from ._padding import clean
 from ._participant import Branch, BranchCall
 
 
