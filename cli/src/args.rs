@@ -7,7 +7,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use hub_node::config::file_name;
-use message_hub_client::{Client, Error, Options};
+use message_hub_client::{Client, Error, Options, read_token_file};
 use secrecy::{ExposeSecret as _, SecretString};
 use url::Url;
 
@@ -59,7 +59,7 @@ impl ExplicitOptions {
 impl FromArgMatches for ExplicitOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_typed = |option: &&str| matches.value_source(option) == Some(ValueSource::CommandLine);
-        Ok(Self(["urls", "token", "ca_file", "context"].into_iter().filter(is_typed).collect()))
+        Ok(Self(["urls", "token", "token_file", "ca_file", "context"].into_iter().filter(is_typed).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -97,6 +97,9 @@ pub(crate) struct ClientArgs {
     /// Access token; `message-hub token` makes one.
     #[arg(long, env = "MESSAGE_HUB_TOKEN", hide_env_values = true, global = true)]
     token: Option<SecretString>,
+    /// A file that holds the access token. It is read again for each request.
+    #[arg(long, env = "MESSAGE_HUB_TOKEN_FILE", hide_env_values = true, global = true, value_name = "FILE", value_parser = file_name())]
+    token_file: Option<PathBuf>,
     /// Authorities (PEM) that may have signed the nodes' certificates, besides the public ones.
     #[arg(long, env = "MESSAGE_HUB_CA_FILE", hide_env_values = true, global = true, value_name = "FILE", value_parser = file_name())]
     ca_file: Option<PathBuf>,
@@ -133,18 +136,22 @@ impl ClientArgs {
         let ca_file =
             self.ca_file.clone().filter(|path| self.applies("ca_file") && !path.as_os_str().is_empty());
         let ca_file = ca_file.or_else(|| context.as_ref().and_then(|context| context.ca_file.clone()));
+        let token_file = self.token_file_with(context.as_ref())?;
         let options = Options {
             urls,
-            token: self.resolve_token(context.as_ref())?,
+            token: if token_file.is_some() { None } else { self.resolve_token(context.as_ref())? },
             timeout: self.timeout,
             authorities: read_ca_file(ca_file.as_deref())?,
         };
-        let client = options.build().map_err(|error| match (&ca_file, error) {
+        let mut client = options.build().map_err(|error| match (&ca_file, error) {
             (Some(path), Error::Tls(error)) => {
                 Failure::Usage(format!("--ca-file {}: {error}", path.display()))
             }
             (_, error) => error.into(),
         })?;
+        if let Some(path) = token_file {
+            client = client.with_token_file(path);
+        }
         Ok(client.telling(output::note))
     }
 
@@ -154,7 +161,7 @@ impl ClientArgs {
     }
 
     /// Whether to use the value of an option. If the command line names a context, the variables MESSAGE_HUB_URL,
-    /// MESSAGE_HUB_TOKEN and MESSAGE_HUB_CA_FILE are ignored: they may belong to another cluster.
+    /// MESSAGE_HUB_TOKEN, MESSAGE_HUB_TOKEN_FILE and MESSAGE_HUB_CA_FILE are ignored: they may belong to another cluster.
     fn applies(&self, option: &str) -> bool {
         let is_elsewhere = self.typed.contains("urls") && !Addresses::all(&self.urls).is_empty();
         let names_context = self.typed.contains("context") && self.context_name().is_some() && !is_elsewhere;
@@ -175,10 +182,27 @@ impl ClientArgs {
         name.map(|name| contexts.get(name).cloned()).transpose()
     }
 
-    fn resolve_token(&self, context: Option<&Context>) -> Result<Option<SecretString>, Failure> {
+    fn given_token(&self) -> Option<&SecretString> {
+        self.token.as_ref().filter(|token| self.applies("token") && !token.expose_secret().is_empty())
+    }
+
+    /// The file that the token comes from, if it comes from one.
+    pub(crate) fn token_file(&self) -> Result<Option<PathBuf>, Failure> {
+        self.token_file_with(self.context()?.as_ref())
+    }
+
+    /// What is typed comes before the environment, and that before the context. Within each, a token comes before a file.
+    fn token_file_with(&self, context: Option<&Context>) -> Result<Option<PathBuf>, Failure> {
         let given =
-            self.token.as_ref().filter(|token| self.applies("token") && !token.expose_secret().is_empty());
-        match (given, context) {
+            arg_parsers::optional_path(self.token_file.as_deref().filter(|_| self.applies("token_file")))?;
+        if self.given_token().is_some() {
+            return Ok(given.filter(|_| self.typed.contains("token_file") && !self.typed.contains("token")));
+        }
+        Ok(given.or_else(|| context?.token_file().cloned()))
+    }
+
+    fn resolve_token(&self, context: Option<&Context>) -> Result<Option<SecretString>, Failure> {
+        match (self.given_token(), context) {
             (Some(token), _) => Ok(Some(token.clone())),
             (None, Some(context)) => context.token(),
             (None, None) => Ok(None),
@@ -191,8 +215,12 @@ impl ClientArgs {
     }
 
     /// The token, if there is one.
-    pub(crate) fn token(&self) -> Result<Option<SecretString>, Failure> {
-        self.resolve_token(self.context()?.as_ref())
+    pub(crate) async fn token(&self) -> Result<Option<SecretString>, Failure> {
+        let context = self.context()?;
+        match self.token_file_with(context.as_ref())? {
+            Some(path) => Ok(Some(read_token_file(&path).await?)),
+            None => self.resolve_token(context.as_ref()),
+        }
     }
 }
 

@@ -38,6 +38,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// The file that holds the token, if one does.
+    pub(crate) const fn token_file(&self) -> Option<&PathBuf> {
+        if let Some(TokenSource::File(path)) = &self.token { Some(path) } else { None }
+    }
+
     /// The token as it is now.
     pub(crate) fn token(&self) -> Result<Option<SecretString>, Failure> {
         let text = match &self.token {

@@ -258,7 +258,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.client.client()?;
     let output = args.client.output();
     match args.command {
-        Command::Send(message) => send::run(&client, output, &message, args.client.token()?.as_ref()).await,
+        Command::Send(message) => {
+            send::run(&client, output, &message, args.client.token().await?.as_ref()).await
+        }
         Command::Get { id, wait } => {
             let call = with_wait(Call::get(format!("/api/v1/messages/{id}")), wait);
             show(output, &client.send(call).await?)

@@ -1,5 +1,6 @@
 //! The client itself: sends a call to one node after another until one gives a definite answer, and repeats writes.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -7,10 +8,11 @@ use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
 use hub_types::backoff::Backoff;
 use hub_types::error::{chain, code};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, IF_MATCH, RETRY_AFTER};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
 use hyper::{HeaderMap, Method, Request};
 use url::Url;
 
+use super::credentials::Credentials;
 use super::options::Connector;
 use super::{Answer, Call, Error, Problem, source};
 
@@ -30,7 +32,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct Client {
     urls: Vec<Url>,
-    authorization: Option<HeaderValue>,
+    credentials: Credentials,
     timeout: Duration,
     connector: Connector,
     on_retry: Option<fn(&str)>,
@@ -141,13 +143,13 @@ fn retry_after_ms(headers: &HeaderMap) -> Option<u64> {
 impl Client {
     pub(super) fn new(
         urls: Vec<Url>,
-        authorization: Option<HeaderValue>,
+        credentials: Credentials,
         timeout: Duration,
         connector: Connector,
     ) -> Self {
         Self {
             urls,
-            authorization,
+            credentials,
             timeout,
             connector,
             on_retry: None,
@@ -166,6 +168,21 @@ impl Client {
     #[must_use]
     pub fn only(&self, url: Url) -> Self {
         Self { urls: vec![url], ..self.clone() }
+    }
+
+    /// The same client, which tries its node at `url` first.
+    #[must_use]
+    pub fn preferring(&self, url: &Url) -> Self {
+        let mut client = self.clone();
+        client.urls.sort_by_key(|own| own != url);
+        client
+    }
+
+    /// The same client, which reads its token from this file for each request, so that the token can be rotated. While the file
+    /// is missing or empty, the last token is used.
+    #[must_use]
+    pub fn with_token_file(&self, path: impl Into<PathBuf>) -> Self {
+        Self { credentials: Credentials::file(path.into()), ..self.clone() }
     }
 
     /// The same client with another timeout for each call.
@@ -337,7 +354,7 @@ impl Client {
             return Ok(NodeOutcome::NotSent(format!("{url}: not asked, since the timeout has passed")));
         }
         let share = left.div_f64(nodes_left.max(1) as f64);
-        let request = self.request(call, url, key)?;
+        let request = self.request(call, url, key).await?;
         let exchange = async {
             let response = match self.connector.request(request).await {
                 Ok(response) => response,
@@ -367,13 +384,18 @@ impl Client {
         &self.connector
     }
 
-    pub(super) fn request(&self, call: &Call, url: &Url, key: &str) -> Result<Request<Full<Bytes>>, Error> {
+    pub(super) async fn request(
+        &self,
+        call: &Call,
+        url: &Url,
+        key: &str,
+    ) -> Result<Request<Full<Bytes>>, Error> {
         let target = format!("{}{}", url.as_str().trim_end_matches('/'), call.path);
         let mut request = Request::builder()
             .method(call.method.clone())
             .uri(target)
             .header(ACCEPT, "application/json, application/problem+json");
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = self.credentials.header().await? {
             request = request.header(AUTHORIZATION, authorization);
         }
         for (name, value) in &self.headers {

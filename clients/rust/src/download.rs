@@ -32,7 +32,7 @@ impl Client {
             let mut refused = None;
             let mut unreached = "no address given".to_owned();
             for url in self.urls() {
-                let request = self.request(&call, url, "")?;
+                let request = self.request(&call, url, "").await?;
                 let response = match tokio::time::timeout(self.timeout(), self.connector().request(request))
                     .await
                 {

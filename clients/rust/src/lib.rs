@@ -4,6 +4,7 @@ mod answer;
 mod call;
 mod client;
 mod cluster;
+mod credentials;
 mod download;
 mod error;
 mod messages;
@@ -16,6 +17,7 @@ pub use answer::Answer;
 pub use call::{Call, push_query, segment};
 pub use client::Client;
 pub use cluster::{CatchUpView, ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
+pub use credentials::read_token_file;
 pub use download::Download;
 pub use error::Error;
 pub use hub_types::access::RevocationInput;
@@ -34,6 +36,7 @@ pub use hub_types::message::{
     ReplyView, WaitingFor,
 };
 pub use hub_types::message_input::{CheckInput, MessageInput};
+pub use hub_types::relay::{RelayReportInput, RelayReportView};
 pub use hub_types::resend::{ResendError, ResendKind};
 pub use hub_types::resolve::{ResolveInput, SagaResolveInput};
 pub use hub_types::service::{

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hub_types::parse;
-use hyper::header::HeaderValue;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use secrecy::{ExposeSecret, SecretString};
+use secrecy::SecretString;
 use url::Url;
 
+use super::credentials::Credentials;
 use super::{Client, Error};
 
 /// How long an unused connection is kept. The pool may open a spare one, on which a node answers 408 after ten seconds.
@@ -48,16 +47,8 @@ impl Options {
                 return Err(Error::Address { url: url.to_string(), reason });
             }
         }
-        let token = self.token.as_ref().map(|token| parse::token(token.expose_secret()));
-        let authorization = match token.transpose().map_err(Error::Token)?.filter(|token| !token.is_empty()) {
-            Some(token) => {
-                let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-                    .map_err(|error| Error::Request { source: error.into() })?;
-                value.set_sensitive(true);
-                Some(value)
-            }
-            None => None,
-        };
+        let credentials = Credentials::fixed(self.token.as_ref())?;
+
         let mut http = HttpConnector::new();
         http.enforce_http(false);
         http.set_nodelay(true);
@@ -70,7 +61,7 @@ impl Options {
         let connector = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .build(https);
-        Ok(Client::new(self.urls, authorization, self.timeout, connector))
+        Ok(Client::new(self.urls, credentials, self.timeout, connector))
     }
 }
 

@@ -104,6 +104,12 @@ enums! {
         Slots = "slots", Bytes = "bytes",
     }
 
+    /// What the relays of a service report about its outbox table.
+    OutboxStatus {
+        Working = "working", Stopped = "stopped", Stuck = "stuck", Failing = "failing", Shared = "shared",
+        Silent = "silent",
+    }
+
     /// What delays a message beyond its own schedule.
     HeldBackBy {
         Pause = "pause", CircuitBreaker = "circuit_breaker", RetryAfter = "retry_after",

@@ -20,6 +20,7 @@ pub mod message_input;
 pub mod origin;
 pub mod parse;
 pub mod raw_json;
+pub mod relay;
 pub mod resend;
 pub mod resolve;
 pub mod service;

@@ -13,7 +13,10 @@ use hub_core::history::DEFAULT_KEY_RETENTION;
 use hub_core::parse;
 use hub_node::config::file_name;
 use hub_storage::postgres::{LegacyCursor, LegacyDatabase, LegacyError, SetupError};
+use importer::Importer;
+use journal::Journal;
 use message_hub_client::{Call, Client, source};
+use report::Report;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -22,9 +25,6 @@ use uuid::Uuid;
 use super::progress::Progress;
 use crate::args::ClientArgs;
 use crate::{Failure, Output, arg_parsers, output, token};
-use importer::Importer;
-use journal::Journal;
-use report::Report;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -95,7 +95,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         journal: open_journal(&args, cluster)?,
         key_retention,
         client,
-        caller: args.client.token()?.as_ref().and_then(token::subject),
+        caller: args.client.token().await?.as_ref().and_then(token::subject),
         allow_unregistered: args.allow_unregistered,
         resend_unknown: args.resend_unknown,
         report: Report::new(counts.iter().filter(|count| count.selected).map(|count| count.rows).sum()),

@@ -1,0 +1,41 @@
+//! What a relay tells the hub about its outbox table.
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::ServiceName;
+
+/// The state of one relay. It holds nothing of what the rows say.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(example = json!({"relay_id": "5f0c", "service": "character", "rows": 3, "refused_rows": 1, "oldest_seconds": 12, "failing_seconds": 0, "stopped": false})))]
+pub struct RelayReportInput {
+    /// New with each start of the relay; 1 to 100 bytes.
+    pub relay_id: String,
+    /// The sender of the rows; by default the service of the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub service: Option<ServiceName>,
+    /// The same for all relays of a table; 1 to 100 bytes. Left out until the relay has read the table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table_id: Option<String>,
+    /// The rows in the table. A relay counts up to 10,000.
+    pub rows: u32,
+    /// Those of them that the hub has refused.
+    pub refused_rows: u32,
+    /// The age of the first row.
+    pub oldest_seconds: u32,
+    /// For how long its rounds have failed.
+    pub failing_seconds: u32,
+    /// Whether it was told to stop, and sends no further report.
+    pub stopped: bool,
+}
+
+/// The response to a report.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RelayReportView {
+    /// Another service whose relay reads the same table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
+    pub shared_with: Option<ServiceName>,
+}
