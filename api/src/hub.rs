@@ -16,7 +16,7 @@ use hub_core::port::{
 };
 use hub_core::registry::Service;
 use hub_core::reloadable::Reloadable;
-use hub_core::stats::{Bottlenecks, Recorder};
+use hub_core::stats::Recorder;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -31,6 +31,7 @@ use crate::problem::Problem;
 use crate::request_log::RequestLog;
 use crate::traffic::Traffic;
 use crate::v1::consumer::AuditQuota;
+use crate::v1::stats::CurrentStats;
 use crate::wait_slots::{WaitSlot, WaitSlots};
 
 /// The control group, to which the API proposes commands.
@@ -122,8 +123,8 @@ pub struct Hub {
     pub(crate) direct: Arc<dyn DirectDelivery>,
     pub(crate) stats: Recorder,
     pub(crate) node_stats: Arc<dyn NodeStats>,
-    /// What the nodes last said limits their services, and when.
-    pub(crate) bottlenecks: tokio::sync::Mutex<Option<(Instant, Arc<Bottlenecks>)>>,
+    /// What the nodes have last said, and when.
+    pub(crate) current_stats: tokio::sync::Mutex<Option<(Instant, Arc<CurrentStats>)>>,
     pub(crate) backups: Arc<dyn Backups>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ids: Arc<dyn IdSource>,
@@ -181,7 +182,7 @@ impl Hub {
             tracer: ports.tracer,
             registry: ports.registry,
             request_log: RequestLog::new(ports.options.clone()),
-            bottlenecks: tokio::sync::Mutex::default(),
+            current_stats: tokio::sync::Mutex::default(),
             watches: WaitSlots::default(),
             long_polls: WaitSlots::default(),
             consumer_audit: AuditQuota::default(),
@@ -201,6 +202,11 @@ impl Hub {
     #[must_use]
     pub fn shutdown(&self) -> ShutdownNotice {
         self.shutdown.clone()
+    }
+
+    /// Updates the metric of the outboxes from the reports of all nodes.
+    pub async fn sample_outboxes(&self) {
+        self.metrics.set_outboxes(&CurrentStats::read(self).await.outboxes);
     }
 
     /// Reads the counters of messages for the overview and the statistics. Call this once a minute.

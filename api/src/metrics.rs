@@ -1,11 +1,15 @@
 //! Metrics of the API: typed handles, registered once, with bounded labels.
 
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use hub_core::access::AccessMode;
+use hub_core::id::ServiceName;
+use hub_core::stats::Outboxes;
 use parking_lot::RwLock;
+use prometheus::IntGaugeVec;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
 };
@@ -30,6 +34,9 @@ pub struct Metrics {
     pub refused: IntCounter,
     /// Requests whose token is signed with `OTHER_SECRET_KEY`.
     pub other_key_requests: IntCounter,
+    outboxes: IntGaugeVec,
+    /// The services that have a series in `outboxes`.
+    outbox_labels: RwLock<HashSet<ServiceName>>,
     denials: IntCounterVec,
     requests: IntCounterVec,
     seconds: HistogramVec,
@@ -112,6 +119,14 @@ impl Metrics {
                 ),
                 &["mode"],
             )?,
+            outboxes: IntGaugeVec::new(
+                Opts::new(
+                    "hub_service_outbox_unhealthy",
+                    "1 if the outbox is stuck or shared, or its relays fail or are silent, by service",
+                ),
+                &["service"],
+            )?,
+            outbox_labels: RwLock::default(),
             series: RwLock::default(),
         };
         registry.register(Box::new(metrics.in_flight.clone()))?;
@@ -125,6 +140,7 @@ impl Metrics {
         registry.register(Box::new(metrics.waits.clone()))?;
         registry.register(Box::new(metrics.other_key_requests.clone()))?;
         registry.register(Box::new(metrics.denials.clone()))?;
+        registry.register(Box::new(metrics.outboxes.clone()))?;
 
         for mode in AccessMode::ALL {
             metrics.denials.with_label_values(&[mode.as_str()]);
@@ -142,6 +158,22 @@ impl Metrics {
         let series = cached.unwrap_or_else(|| self.open(route, key));
         series.count.inc();
         series.seconds.observe(seconds);
+    }
+
+    /// Shows these outboxes, and no others.
+    pub fn set_outboxes(&self, outboxes: &Outboxes) {
+        let mut shown = HashSet::new();
+        for (service, outbox) in outboxes.iter() {
+            self.outboxes.with_label_values(&[service.as_str()]).set(outbox.needs_operator().into());
+            shown.insert(service.clone());
+        }
+
+        let mut labels = self.outbox_labels.write();
+        for gone in labels.difference(&shown) {
+            // It fails only for a series that does not exist.
+            let _ = self.outboxes.remove_label_values(&[gone.as_str()]);
+        }
+        *labels = shown;
     }
 
     /// Counts a rejected request or connection.

@@ -118,6 +118,14 @@ groups:
         annotations:
           summary: "{{ $value }} ordering keys of `{{ $labels.service }}` are blocked"
 
+      - alert: MessageHubOutboxUnhealthy
+        expr: max by (namespace, service) (hub_service_outbox_unhealthy) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The outbox of `{{ $labels.service }}` is stuck, or has no working relay"
+
       - alert: MessageHubDeadLetters
         expr: >-
           service:hub_service_dead_letters:max > 0

@@ -21,7 +21,7 @@ mod schedule;
 mod search;
 pub mod service;
 pub(crate) mod session;
-mod stats;
+pub(crate) mod stats;
 mod timeline;
 mod topic;
 pub mod transaction;

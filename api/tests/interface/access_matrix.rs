@@ -76,7 +76,7 @@ const OTHERS: &str = "
     listAccessRules listAudit listBlockedKeys listBreakerEvents listBreakers listDeadLetterJobs listMessageJobs
     listRevocations listSagas listServiceHealth listServiceStats listServices listTopics listTransactions livez metrics
     nackMessage observeBreaker pauseService pauseTransactions putServiceAccess putTopicAccess readyz registerService
-    releaseLease removeNode renewTransaction resetBreaker resolveBranch resumeCluster resumeService resumeTransactions
+    releaseLease removeNode renewTransaction reportRelay resetBreaker resolveBranch resumeCluster resumeService resumeTransactions
     retryService revokeTokens rollBackTransaction rotateServiceSecret setBreakerAuto setInstanceMaintenance signIn signOut
     stopDeadLetterJob stopMessageJob transferLeader undrainNode unsubscribe watchBreakers watchServices";
 

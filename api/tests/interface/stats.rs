@@ -105,3 +105,30 @@ async fn services_are_sorted_across_pages() {
         harness.call(Call::get("/api/v1/stats/services?sort=size&range=2h").admin()).await.expect(400).text();
     assert!(refused.contains("one of 15m, 1h, 24h") && refused.contains("one of name, rate"), "{refused}");
 }
+
+fn relay_report(service: Option<&str>) -> Call {
+    let report = json!({
+        "relay_id": "1", "service": service, "rows": 3, "refused_rows": 1, "oldest_seconds": 90, "failing_seconds": 0,
+        "stopped": false,
+    });
+    Call::post("/api/v1/relay-reports").json(&report)
+}
+
+#[tokio::test]
+async fn a_stuck_outbox_shows_in_the_overview_and_in_the_statistics_of_its_service() {
+    let harness = Harness::new();
+    harness.call_as("shop", relay_report(None)).await.expect(200);
+
+    let overview = harness.call(Call::get("/api/v1/overview").admin()).await.json();
+    let finding = overview["findings"].as_array().unwrap().iter().find(|finding| finding["kind"] == "outbox");
+    assert_eq!(finding.unwrap()["service"], "shop");
+
+    let stats = harness.call(Call::get("/api/v1/stats?service=shop").admin()).await.json();
+    assert_eq!(stats["services"][0]["outbox"]["status"], "stuck");
+    assert_eq!(stats["services"][0]["outbox"]["relays"], 1);
+}
+
+#[tokio::test]
+async fn a_relay_cannot_report_for_another_service() {
+    Harness::new().call_as("blog", relay_report(Some("shop"))).await.expect(403);
+}

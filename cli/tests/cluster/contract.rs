@@ -304,6 +304,13 @@ async fn dead_letters(api: &Contract, url: &str, name: &str, receiver: &Receiver
 async fn cluster(api: &Contract, url: &str, node: u64) -> anyhow::Result<()> {
     let get = Method::GET;
     let post = Method::POST;
+    let report = json!(message_hub_client::RelayReportInput {
+        relay_id: "1".to_owned(),
+        service: Some("shop".parse()?),
+        stopped: true,
+        ..Default::default()
+    });
+    api.expect_status(200, Method::POST, url, "/api/v1/relay-reports", Some(report)).await?;
     for path in ["cluster", "overview", "session", "stats", "stats/services"] {
         api.expect_status(200, get.clone(), url, &format!("/api/v1/{path}"), None).await?;
     }

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use hub_types::relay::RelayReportInput;
 use parking_lot::Mutex;
 
 use super::history::History;
+use super::outboxes::RelayReports;
 use super::{Bottlenecks, Concurrency, Counts, Flow, Query, Report};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
@@ -28,6 +30,7 @@ pub struct Recorder {
     history: Arc<Mutex<History>>,
     last_polls: Arc<Mutex<HashMap<ServiceName, Instant>>>,
     bottlenecks: Arc<Mutex<Bottlenecks>>,
+    relays: Arc<Mutex<RelayReports>>,
     denial_listener: Arc<OnceLock<DenialListener>>,
 }
 
@@ -41,6 +44,7 @@ impl Recorder {
             history: Arc::default(),
             last_polls: Arc::default(),
             bottlenecks: Arc::default(),
+            relays: Arc::default(),
             denial_listener: Arc::default(),
         }
     }
@@ -95,6 +99,11 @@ impl Recorder {
         polls.insert(service.clone(), now);
     }
 
+    /// Keeps the report of one of this service's relays.
+    pub fn note_relay(&self, service: ServiceName, report: RelayReportInput) {
+        self.relays.lock().record(service, report, self.clock.instant());
+    }
+
     /// Counts something that an access rule does not allow.
     pub fn count_denial(&self, denial: &Denial) {
         self.history.lock().count_denial(denial, self.clock.now());
@@ -139,9 +148,15 @@ impl Recorder {
     /// What it has counted.
     #[must_use]
     pub fn report(&self, query: &Query) -> Report {
-        let history = self.history.lock().clone();
+        let history = if query.without_traffic { History::default() } else { self.history.lock().clone() };
+        let relays = Some(self.relays.lock().aged(self.clock.instant()));
         let bottlenecks = self.bottlenecks.lock().clone();
-        Report { poll_ages: Some(self.poll_ages()), bottlenecks, ..history.report(query, self.clock.now()) }
+        Report {
+            poll_ages: Some(self.poll_ages()),
+            bottlenecks,
+            relays,
+            ..history.report(query, self.clock.now())
+        }
     }
 
     fn poll_ages(&self) -> HashMap<ServiceName, Duration> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::AgedRelayReport;
 use super::{Counts, Flow};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
@@ -83,13 +84,26 @@ pub struct Query {
     pub(super) first_step: u64,
     /// The target that the steps are about; all if `None`.
     pub target: Option<ServiceName>,
+    /// Whether to leave out the steps, the flows and the denials. Nodes of version 0.4 ignore it.
+    #[serde(default)]
+    pub(super) without_traffic: bool,
 }
 
 impl Query {
     /// A query for the period that ends `now`.
     #[must_use]
     pub fn new(range: Range, target: Option<ServiceName>, now: Timestamp) -> Self {
-        Self { range, first_step: (range.step_at(now) + 1).saturating_sub(range.steps() as u64), target }
+        Self {
+            range,
+            first_step: (range.step_at(now) + 1).saturating_sub(range.steps() as u64),
+            target,
+            without_traffic: false,
+        }
+    }
+
+    /// A query for only what holds now, whatever the period.
+    pub fn current(now: Timestamp) -> Self {
+        Self { without_traffic: true, ..Self::new(Range::QuarterHour, None, now) }
     }
 
     /// When the step with this index begins.
@@ -167,6 +181,9 @@ pub struct Report {
     /// What limits each service with waiting messages, whatever the period. Nodes of version 0.4 leave it out.
     #[serde(default)]
     pub bottlenecks: Bottlenecks,
+    /// The last reports of relays to this node. Nodes of version 0.4 leave it out, and [`Self::merge`] ignores it.
+    #[serde(default)]
+    pub relays: Option<Vec<AgedRelayReport>>,
 }
 
 /// What limits each service with waiting messages.

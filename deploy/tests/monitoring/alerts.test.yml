@@ -368,3 +368,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, service: ledger}
             exp_annotations: {summary: "2 ordering keys of `ledger` are blocked"}
+
+  - name: An outbox is an alert once it has been unhealthy for two minutes
+    interval: 1m
+    input_series:
+      - series: hub_service_outbox_unhealthy{job="message-hub", instance="a", service="shop"}
+        values: 0 1 1 1 1 0
+    alert_rule_test:
+      - {alertname: MessageHubOutboxUnhealthy, eval_time: 2m, exp_alerts: []}
+      - alertname: MessageHubOutboxUnhealthy
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, service: shop}
+            exp_annotations: {summary: "The outbox of `shop` is stuck, or has no working relay"}

@@ -32,6 +32,7 @@ const TRAFFIC_TASK: TaskKind =
     TaskKind { name: "traffic", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 /// How often the store's counters are read for the traffic of the last hour.
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(60);
+const OUTBOX_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The parts that the interface shows and controls.
 pub(crate) struct Parts {
@@ -115,12 +116,8 @@ pub(crate) fn start(
     context.tasks.spawn_restarting(TRAFFIC_TASK, move |_| {
         let counted = Arc::clone(&counted);
         async move {
-            loop {
-                if let Err(error) = counted.sample_traffic().await {
-                    tracing::debug!(%error, "the console lacks a minute of traffic: the store does not answer");
-                }
-                tokio::time::sleep(TRAFFIC_INTERVAL).await;
-            }
+            tokio::join!(sample_traffic(&counted), sample_outboxes(&counted));
+            Ok(())
         }
     });
     let mut server = Server::new(hub, server_options(context), context.dyn_clock(), TaskTracker::new());
@@ -157,6 +154,22 @@ fn options(config: &Config) -> Options {
         cors_origins: config.rest.cors_origins.iter().map(|origin| origin.as_str().to_owned()).collect(),
         log_requests: config.log.requests,
         ..Options::default()
+    }
+}
+
+async fn sample_traffic(hub: &Hub) {
+    loop {
+        if let Err(error) = hub.sample_traffic().await {
+            tracing::debug!(%error, "the console lacks a minute of traffic: the store does not answer");
+        }
+        tokio::time::sleep(TRAFFIC_INTERVAL).await;
+    }
+}
+
+async fn sample_outboxes(hub: &Hub) {
+    loop {
+        tokio::time::sleep(OUTBOX_INTERVAL).await;
+        hub.sample_outboxes().await;
     }
 }
 

@@ -30,7 +30,7 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
-use crate::v1::stats::{LimitedBy, read_bottlenecks};
+use crate::v1::stats::{CurrentStats, LimitedBy};
 
 /// How long a message in a final state stays in the shared cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);
@@ -272,7 +272,7 @@ fn is_overdue(hub: &Hub, record: &Record) -> bool {
 async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Option<LimitedBy> {
     let target = &record.message.target;
     let bottleneck = if is_overdue(hub, record) {
-        read_bottlenecks(hub).await.get(target).copied()
+        CurrentStats::cached(hub).await.bottlenecks.get(target).copied()
     } else {
         hub.stats.bottleneck(target)
     };

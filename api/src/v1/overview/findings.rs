@@ -13,15 +13,18 @@ use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, R
 use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
 use hub_core::schedule::Run;
 use hub_core::stats::Bottlenecks;
+use hub_core::stats::Outboxes;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{self, TransactionId};
 use hub_types::command;
+use hub_types::enums::OutboxStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
+use crate::v1::stats::OutboxView;
 use crate::v1::stats::{LimitedBy, Polls};
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
@@ -44,7 +47,7 @@ pub enum Severity {
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
     /// `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `access_denied`, `outbox`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -138,9 +141,9 @@ pub(super) struct Inputs<'a> {
     pub(super) backlogs: &'a BTreeMap<ServiceName, Backlog>,
     /// How long the first deliverable message of each service has been waiting.
     pub(super) waits: &'a BTreeMap<ServiceName, Duration>,
-    /// The last polls of consumers; see [`has_slow_service`].
+    /// The last polls of consumers.
     pub(super) polls: &'a Polls,
-    /// What limits each service that the hub pushes to; likewise.
+    /// What limits each service that the hub pushes to.
     pub(super) bottlenecks: &'a Bottlenecks,
     /// The nodes and groups.
     pub(super) cluster: &'a ClusterStatus,
@@ -170,16 +173,6 @@ pub(super) fn find(inputs: &Inputs<'_>) -> Vec<Finding> {
         found.extend(dead_letters_finding(name, &backlog));
     }
     found
-}
-
-/// Whether messages have waited long for a service in this mode. Only then are all nodes asked for the cause.
-pub(super) fn has_slow_service(
-    mode: DeliveryMode,
-    state: &State,
-    waits: &BTreeMap<ServiceName, Duration>,
-) -> bool {
-    let slow = waits.iter().filter(|(_, wait)| **wait >= SLOW_THRESHOLD);
-    slow.filter_map(|(name, _)| state.services.get(name)).any(|service| service.delivery.mode == mode)
 }
 
 /// Puts the worst first.
@@ -542,6 +535,16 @@ fn has_recovered(service: &Service, record: &Record) -> bool {
         !instance.maintenance && instance.health == Health::Passing && Some(instance.health_since) > failed_at
     };
     service.health_check.kind != CheckKind::None && service.instances.values().any(is_back)
+}
+
+pub(super) fn outbox_findings(outboxes: &Outboxes, now: Timestamp) -> impl Iterator<Item = Finding> {
+    outboxes.iter().filter(|(_, outbox)| outbox.needs_operator()).map(move |(name, outbox)| {
+        let OutboxView { status, since, explanation, .. } = OutboxView::new(name, &outbox, now);
+        let severity = if status == OutboxStatus::Silent { Severity::Critical } else { Severity::Warning };
+
+        // The next step is at the application, where no command of the hub reaches.
+        Finding { action: None, ..Finding::new("outbox", severity, explanation, "") }.service(name, 0, since)
+    })
 }
 
 fn dead_letters_finding(name: &ServiceName, backlog: &Backlog) -> Option<Finding> {

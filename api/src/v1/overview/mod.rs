@@ -17,7 +17,6 @@ use hub_core::delivery::status_error_message;
 use hub_core::id::ServiceName;
 use hub_core::message::{Filter, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
-use hub_core::registry::DeliveryMode;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -25,11 +24,11 @@ use utoipa_axum::routes;
 
 pub(super) use self::findings::Severity;
 use self::findings::{
-    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, has_slow_service, is_fully_redundant,
+    Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, outbox_findings,
     retries_finding, sort,
 };
 use super::control::read;
-use super::stats::{Polls, read_bottlenecks};
+use super::stats::CurrentStats;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -112,18 +111,15 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
     let (backlogs, waits) = stored.unwrap_or_default();
     let cluster = hub.cluster.status();
-    let is_slow = |mode| has_slow_service(mode, &control.state, &waits);
-    let bottlenecks = if is_slow(DeliveryMode::Push) { read_bottlenecks(&hub).await } else { Arc::default() };
-    let polls = if is_slow(DeliveryMode::Pull) { Polls::read(&hub).await } else { Polls::default() };
-
+    let (current, is_fragile) = tokio::join!(CurrentStats::read(&hub), is_fragile(&hub, &cluster));
     let mut findings = find(&Inputs {
         state: &control.state,
         backlogs: &backlogs,
         waits: &waits,
-        polls: &polls,
-        bottlenecks: &bottlenecks,
+        polls: &current.polls,
+        bottlenecks: &current.bottlenecks,
         cluster: &cluster,
-        is_fragile: is_fragile(&hub, &cluster).await,
+        is_fragile,
         readiness: &readiness,
         now: hub.clock.now(),
     });
@@ -133,6 +129,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     if messages.is_some() {
         findings.extend(unknown_transactions::finding(&hub, &control.state).await);
     }
+    findings.extend(outbox_findings(&current.outboxes, hub.clock.now()));
     findings.extend(access::findings(&control.state));
     findings.extend(shared_limits::findings(&hub, &control.state));
     let limits = hub.options.get().backlog;

@@ -1,21 +1,11 @@
 //! Which limit keeps the due messages of a service waiting, and what raises it.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use hub_core::concurrency::Bottleneck;
 use hub_core::control::{Formats, State};
 use hub_core::registry::{DeliverySettings, Service};
-use hub_core::stats::{Bottlenecks, Query, Range, Report};
 use hub_types::command;
 use serde::Serialize;
 use utoipa::ToSchema;
-
-use super::snapshot::fetch_reports;
-use crate::hub::Hub;
-
-/// The nodes are asked at most this often, however many clients poll for their messages.
-const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// The limit that keeps due messages of a service waiting.
 #[derive(Debug, Serialize, ToSchema)]
@@ -88,24 +78,4 @@ fn raise_ceiling(service: &Service, state: &State) -> String {
     } else {
         command::services_backlog(&service.name)
     }
-}
-
-/// Asks all nodes. One that does not answer is left out.
-pub(in crate::v1) async fn read_bottlenecks(hub: &Hub) -> Arc<Bottlenecks> {
-    let mut cached = hub.bottlenecks.lock().await;
-    if let Some((at, bottlenecks)) = &*cached
-        && hub.clock.instant().saturating_duration_since(*at) < CACHE_TTL
-    {
-        return Arc::clone(bottlenecks);
-    }
-
-    let query = Query::new(Range::QuarterHour, None, hub.clock.now());
-    let mut merged = Report::default();
-    for report in fetch_reports(hub, &hub.cluster.status().nodes, &query).await.into_iter().flatten() {
-        merged.merge(report.traffic);
-    }
-
-    let bottlenecks = Arc::new(merged.bottlenecks);
-    *cached = Some((hub.clock.instant(), Arc::clone(&bottlenecks)));
-    bottlenecks
 }

@@ -1,7 +1,9 @@
 //! Traffic statistics: who sends to whom, how much, and how much of it fails.
 
 mod bottlenecks;
+mod current;
 mod flows;
+mod outboxes;
 mod polls;
 mod snapshot;
 mod view;
@@ -16,7 +18,9 @@ use hub_core::stats::{Counts, Range};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use self::bottlenecks::{LimitedBy, read_bottlenecks};
+pub(super) use self::bottlenecks::LimitedBy;
+pub(crate) use self::current::CurrentStats;
+pub(super) use self::outboxes::OutboxView;
 pub(super) use self::polls::Polls;
 use self::snapshot::Snapshot;
 use self::view::{ServiceStats, ServiceStatsPage, StatsView};
@@ -45,7 +49,7 @@ const SORT_KEYS: [(&str, SortKey); 8] = [
 ];
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
-    OpenApiRouter::new().routes(routes!(stats)).routes(routes!(services))
+    OpenApiRouter::new().routes(routes!(stats)).routes(routes!(services)).routes(routes!(outboxes::report))
 }
 
 /// Takes a parameter that names one of the `choices`. The first is the default.

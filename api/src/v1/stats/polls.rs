@@ -6,11 +6,8 @@ use std::time::Duration;
 use hub_core::id::ServiceName;
 use hub_core::port::{Backlog, NodeStatus, PeerQueryError};
 use hub_core::registry::{DeliveryMode, Service};
-use hub_core::stats::{NodeReport, Query, Range};
+use hub_core::stats::NodeReport;
 use hub_core::time::Timestamp;
-
-use super::snapshot::fetch_reports;
-use crate::hub::Hub;
 
 /// A consumer may rest for this long between two polls.
 const MAX_POLL_GAP: Duration = Duration::from_secs(30);
@@ -29,14 +26,6 @@ pub(in crate::v1) struct Polls {
 }
 
 impl Polls {
-    /// Asks all nodes.
-    pub(in crate::v1) async fn read(hub: &Hub) -> Self {
-        let now = hub.clock.now();
-        let nodes = hub.cluster.status().nodes;
-        let reports = fetch_reports(hub, &nodes, &Query::new(Range::QuarterHour, None, now)).await;
-        Self::of(&nodes, &reports, now)
-    }
-
     /// From the report of each node.
     pub(super) fn of(
         nodes: &[NodeStatus],

@@ -8,11 +8,13 @@ use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::registry::CheckKind;
+use hub_core::stats::Outboxes;
 use hub_core::stats::{Counts, FlowCounts, NodeReport, Query, Range, Report, Step};
 
 use super::LimitedBy;
 use super::polls::Polls;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
+use super::{OutboxView, current};
 use crate::hub::Hub;
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::overview::{BacklogsAndWaits, Severity, read_backlogs};
@@ -34,6 +36,7 @@ pub(super) struct Snapshot {
     /// `None` while the store does not answer.
     backlogs: Option<BacklogsAndWaits>,
     polls: Polls,
+    outboxes: Outboxes,
 }
 
 impl Snapshot {
@@ -44,6 +47,7 @@ impl Snapshot {
         let members = hub.cluster.status().nodes;
         let (reports, backlogs) = join(fetch_reports(hub, &members, &query), read_backlogs(hub)).await;
         let polls = Polls::of(&members, &reports, now);
+        let outboxes = current::outboxes(&members, &reports);
 
         let mut report = Report::empty(range);
         let mut nodes = Vec::new();
@@ -73,7 +77,16 @@ impl Snapshot {
             nodes,
             truncated: report.is_truncated,
         };
-        Self { state: hub.view.current(), report, coverage, query, by_target, backlogs: backlogs.ok(), polls }
+        Self {
+            state: hub.view.current(),
+            report,
+            coverage,
+            query,
+            by_target,
+            backlogs: backlogs.ok(),
+            polls,
+            outboxes,
+        }
     }
 
     /// The figures for counts of the whole period.
@@ -160,6 +173,7 @@ impl Snapshot {
             limited_by: bottleneck
                 .zip(service)
                 .map(|(limit, service)| LimitedBy::new(*limit, service, &self.state)),
+            outbox: self.outboxes.get(name).map(|outbox| OutboxView::new(name, &outbox, self.coverage.end)),
             traffic: self.traffic(&counts.total),
             backlog: backlog.map(|backlog| backlog.depth),
             oldest_due_seconds: wait.map(|wait| wait.as_secs()),

@@ -10,6 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::LimitedBy;
+use super::OutboxView;
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::overview::Severity;
 use crate::v1::service::ServiceStatus;
@@ -178,6 +179,9 @@ pub(super) struct ServiceStats {
     /// Set if a limit keeps its due messages waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limited_by: Option<LimitedBy>,
+    /// Set if a relay has reported its outbox.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outbox: Option<OutboxView>,
     /// The whole period.
     pub traffic: TrafficStats,
     /// Its open messages now; null while the store does not answer.

@@ -1,0 +1,64 @@
+//! What the nodes know about the present: bottlenecks, polls and outboxes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hub_core::port::{NodeStatus, PeerQueryError};
+use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, Report};
+
+use super::Polls;
+use super::snapshot::fetch_reports;
+use crate::hub::Hub;
+
+/// The nodes are asked at most this often, however many clients call.
+const CACHE_TTL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct CurrentStats {
+    pub(in crate::v1) bottlenecks: Bottlenecks,
+    pub(in crate::v1) polls: Polls,
+    pub(crate) outboxes: Outboxes,
+}
+
+impl CurrentStats {
+    /// Asks all nodes. One that does not answer is left out.
+    pub(crate) async fn read(hub: &Hub) -> Self {
+        let now = hub.clock.now();
+        let nodes = hub.cluster.status().nodes;
+        let reports = fetch_reports(hub, &nodes, &Query::current(now)).await;
+        let polls = Polls::of(&nodes, &reports, now);
+        let outboxes = outboxes(&nodes, &reports);
+
+        let mut merged = Report::default();
+        for report in reports.into_iter().flatten() {
+            merged.merge(report.traffic);
+        }
+        Self { bottlenecks: merged.bottlenecks, polls, outboxes }
+    }
+
+    /// For routes that programs call often.
+    pub(in crate::v1) async fn cached(hub: &Hub) -> Arc<Self> {
+        let mut cached = hub.current_stats.lock().await;
+        if let Some((at, stats)) = &*cached
+            && hub.clock.instant().saturating_duration_since(*at) < CACHE_TTL
+        {
+            return Arc::clone(stats);
+        }
+
+        let stats = Arc::new(Self::read(hub).await);
+        *cached = Some((hub.clock.instant(), Arc::clone(&stats)));
+        stats
+    }
+}
+
+/// From the report of each node.
+pub(super) fn outboxes(nodes: &[NodeStatus], reports: &[Result<NodeReport, PeerQueryError>]) -> Outboxes {
+    let complete_for = nodes.iter().zip(reports).map(|(node, report)| match report {
+        Ok(report) if report.traffic.relays.is_some() => report.uptime,
+        Err(_) if !node.live => node.last_seen_ago.unwrap_or(Duration::MAX),
+        _ => Duration::ZERO,
+    });
+    let relays = reports.iter().flatten().flat_map(|report| report.traffic.relays.iter().flatten());
+
+    Outboxes::new(relays.cloned().collect(), complete_for.min().unwrap_or_default())
+}

@@ -1,0 +1,147 @@
+//! Takes the reports of relays, and says what they mean for a service's outbox.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use hub_core::access::Scope;
+use hub_core::error::FieldError;
+use hub_core::id::ServiceName;
+use hub_core::stats::Outbox;
+use hub_core::time::Timestamp;
+use hub_types::enums::OutboxStatus;
+use hub_types::relay::{RelayReportInput, RelayReportView};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::CurrentStats;
+use crate::extract::{Caller, Params, read_priority_body};
+use crate::hub::Hub;
+use crate::json;
+use crate::problem::Problem;
+
+const MAX_ID_BYTES: usize = 100;
+
+/// What the relays of a service report about its table `hub_outgoing`.
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::v1) struct OutboxView {
+    /// All but `working` and `stopped` need an operator.
+    pub status: OutboxStatus,
+    /// How many relays run.
+    pub relays: usize,
+    /// The rows that wait, up to 10,000. With several tables, the figures are those of the worst.
+    pub rows: u32,
+    /// Those of them that the hub has refused.
+    pub refused_rows: u32,
+    /// The age of the first row at the time of the report.
+    pub oldest_seconds: u32,
+    /// Since when the status holds, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub since: Option<Timestamp>,
+    /// The status and what to do, in one sentence.
+    pub explanation: String,
+}
+
+impl OutboxView {
+    pub(in crate::v1) fn new(service: &ServiceName, outbox: &Outbox, now: Timestamp) -> Self {
+        let Outbox { status, relays, ref report, age, .. } = *outbox;
+        let seconds_before_report = match status {
+            OutboxStatus::Working | OutboxStatus::Shared => None,
+            OutboxStatus::Stopped | OutboxStatus::Silent => Some(0),
+            OutboxStatus::Stuck => Some(report.oldest_seconds),
+            OutboxStatus::Failing => Some(report.failing_seconds),
+        };
+
+        Self {
+            status,
+            relays,
+            rows: report.rows,
+            refused_rows: report.refused_rows,
+            oldest_seconds: report.oldest_seconds,
+            since: seconds_before_report
+                .map(|seconds| now.minus(age + Duration::from_secs(seconds.into())).max(Timestamp::EPOCH)),
+            explanation: explain(service, outbox),
+        }
+    }
+}
+
+fn explain(service: &ServiceName, outbox: &Outbox) -> String {
+    match outbox.status {
+        OutboxStatus::Working => format!("the outbox of {service} is being relayed"),
+        OutboxStatus::Stopped => {
+            format!("the last relay of {service} was stopped, so new rows of its outbox wait")
+        }
+        OutboxStatus::Silent => format!(
+            "no relay of {service} reports any more, so its outbox is not sent: start the relay again, or see in its log whether \
+             it reaches the hub with a valid token"
+        ),
+        OutboxStatus::Failing => {
+            format!("a relay of {service} cannot send its outbox: the relay's log has the cause")
+        }
+        OutboxStatus::Shared => format!(
+            "the relays of {service} and {} read the same table, so rows without a sender are refused: give each service a table \
+             of its own",
+            outbox.shared_with.as_ref().map_or("another service", ServiceName::as_str)
+        ),
+        OutboxStatus::Stuck if outbox.report.refused_rows > 0 => format!(
+            "the outbox of {service} has refused rows: read last_error in its table hub_outgoing, then remove the cause, or correct \
+             or delete the rows"
+        ),
+        OutboxStatus::Stuck => format!(
+            "a row in the outbox of {service} has waited for over a minute: unless the relay is catching up, see its log and the \
+             first row of hub_outgoing"
+        ),
+    }
+}
+
+/// Report the state of a relay
+///
+/// `message-hub relay` calls this every few seconds. The node keeps the report in memory, for the overview and the statistics.
+#[utoipa::path(
+    post,
+    path = "/api/v1/relay-reports",
+    operation_id = "reportRelay",
+    tag = "messages",
+    request_body = RelayReportInput,
+    responses((status = 200, description = "The node has the report.", body = RelayReportView)),
+)]
+pub(super) async fn report(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    headers: HeaderMap,
+    params: Params,
+    body: Body,
+) -> Result<Json<RelayReportView>, Problem> {
+    caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
+    params.finish()?;
+    let body = read_priority_body(&hub, &headers, body).await?;
+    let report: RelayReportInput = json::deserialize(&body.bytes)?;
+
+    let service = check(&report, &caller).map_err(|error| Problem::fields(vec![error]))?;
+    caller.require_sender(&service)?;
+    hub.stats.note_relay(service.clone(), report.clone());
+
+    let shared_with = CurrentStats::cached(&hub).await.outboxes.shared_with(&service, &report).cloned();
+    Ok(Json(RelayReportView { shared_with }))
+}
+
+/// Returns the service that the report is about.
+fn check(report: &RelayReportInput, caller: &Caller) -> Result<ServiceName, FieldError> {
+    for (pointer, id) in [("/relay_id", Some(&report.relay_id)), ("/table_id", report.table_id.as_ref())] {
+        if id.is_some_and(|id| !(1..=MAX_ID_BYTES).contains(&id.len())) {
+            return Err(FieldError::invalid(pointer, format!("must have 1 to {MAX_ID_BYTES} bytes")));
+        }
+    }
+
+    let service = report.service.as_ref().or(caller.0.service.as_ref()).cloned();
+    service.ok_or_else(|| {
+        FieldError::invalid(
+            "/service",
+            "is required, because the token names no service: give the relay --sender",
+        )
+    })
+}
