@@ -3,13 +3,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use hub_storage::outgoing::{BlockedRow, RefusedRow, RowChanges};
+use hub_storage::outgoing::{BlockedRow, Charset, RefusedRow, RowChanges};
 use message_hub_client::Problem;
 use serde_json::json;
 
 use super::entry::{ParsedRow, storable};
 use super::saga::SagaStart;
-use crate::batch_policy::is_batch_refusal;
+use crate::batch_policy::{is_batch_refusal, is_key_reused};
 use crate::output;
 
 const MAX_BACKOFF_SECONDS: u32 = 30;
@@ -23,7 +23,14 @@ enum SendOutcome {
     Unsent,
     Accepted,
     Expired,
-    Refused(String),
+    Refused(Refusal),
+}
+
+#[derive(Clone)]
+struct Refusal {
+    reason: String,
+    /// Whether the relay tries again by itself.
+    is_retried: bool,
 }
 
 /// Rows in the order of their ids.
@@ -92,12 +99,20 @@ impl Batch {
                 Some(problem) if part.len() > 1 && (is_batch_refusal(&problem) || problem.status == 429) => {
                     again.push(index)
                 }
+                // A retry would succeed once the hub has forgotten the key, and deliver what the key was to prevent.
+                Some(problem) if is_key_reused(&problem) => {
+                    let reason = format!(
+                        "{}; the row is not retried: delete it, or correct it and set retry_at",
+                        describe(&problem)
+                    );
+                    self.refuse(index, Refusal { reason, is_retried: false });
+                }
                 Some(problem) => {
                     let reason = describe(&problem);
                     if problem.status == 429 {
                         self.full_targets.insert(self.entries[index].target.clone(), reason.clone());
                     }
-                    self.refuse(index, reason);
+                    self.refuse(index, Refusal { reason, is_retried: true });
                 }
             }
         }
@@ -116,7 +131,7 @@ impl Batch {
     }
 
     /// Only the first row of a key that is left counts as refused. If that row is unsent, the whole key stays as it is.
-    pub(super) fn finish(self, changes: &mut RowChanges) {
+    pub(super) fn finish(self, charset: Charset, changes: &mut RowChanges) {
         let mut is_head_refused = HashMap::new();
 
         for (ParsedRow { id: row, key, attempts, .. }, outcome) in self.entries.into_iter().zip(self.outcomes)
@@ -130,13 +145,13 @@ impl Batch {
                     }
                 }
                 (SendOutcome::Unsent, key) => is_head_refused.extend(key.map(|key| (key, false))),
-                (SendOutcome::Refused(reason), key) => {
+                (SendOutcome::Refused(Refusal { reason, is_retried }), key) => {
                     is_head_refused.extend(key.clone().map(|key| (key, true)));
-                    let backoff_seconds = backoff_seconds(row.id, attempts);
+                    let backoff_seconds = is_retried.then(|| backoff_seconds(row.id, attempts));
                     changes.refused.push(RefusedRow {
                         row,
                         blocked_key: key,
-                        reason,
+                        reason: charset.escape(&reason),
                         attempts: attempts + 1,
                         backoff_seconds,
                     });
@@ -157,16 +172,16 @@ impl Batch {
         else {
             return true;
         };
-        self.refuse(index, storable(reason, MAX_REASON_CHARS));
+        self.refuse(index, Refusal { reason: storable(reason, MAX_REASON_CHARS), is_retried: true });
         false
     }
 
-    fn refuse(&mut self, index: usize, reason: String) {
+    fn refuse(&mut self, index: usize, refusal: Refusal) {
         if let Some(key) = &self.entries[index].key {
             let first = self.refused_keys.entry(key.clone()).or_insert(index);
             *first = index.min(*first);
         }
-        self.outcomes[index] = SendOutcome::Refused(reason);
+        self.outcomes[index] = SendOutcome::Refused(refusal);
     }
 }
 
@@ -196,6 +211,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::relay::entry::DefaultSender;
 
     #[derive(Clone, Copy, Debug)]
     struct TestRow {
@@ -216,15 +232,19 @@ mod tests {
     fn entry((id, row): (i64, &TestRow)) -> ParsedRow {
         let message =
             json!({"target_service": row.is_limited.to_string(), "ordering_key": row.key.to_string()});
-        let id = RowId { id, idempotency_key: id.to_string() };
+        let id = RowId { id, key_hex: String::new() };
         ParsedRow::new(
             Row {
                 id,
                 message: Some(message.to_string().into()),
-                context: MessageContext::default(),
+                context: MessageContext {
+                    idempotency_key: Some("key".to_owned()),
+                    ..MessageContext::default()
+                },
                 attempts: 0,
             },
-            None,
+            DefaultSender::Token,
+            Charset::Unicode,
         )
     }
 
@@ -257,7 +277,7 @@ mod tests {
         }
 
         let mut changes = RowChanges::default();
-        batch.finish(&mut changes);
+        batch.finish(Charset::Unicode, &mut changes);
         (stored, changes)
     }
 

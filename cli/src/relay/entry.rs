@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use hub_core::id::ServiceName;
 use hub_core::message::{IdempotencyKey, MessageContext};
-use hub_storage::outgoing::{Row, RowId};
+use hub_storage::outgoing::{Charset, Row, RowId};
 use serde_json::value::RawValue;
 
+use super::broken_json;
 use super::saga::SagaStart;
 use crate::batch_policy::MAX_BATCH_BYTES;
 
@@ -16,6 +17,16 @@ pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
 const MAX_NAME_CHARS: usize = 129;
 
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Who sends the rows that name no sender.
+#[derive(Clone, Copy)]
+pub(super) enum DefaultSender<'a> {
+    /// The service of the token, which the hub fills in.
+    Token,
+    Named(&'a ServiceName),
+    /// It is unknown, because a relay of this other service reads the table, too.
+    SharedWith(&'a ServiceName),
+}
 
 #[derive(Debug)]
 pub(super) enum RowPayload {
@@ -37,36 +48,21 @@ pub(super) struct ParsedRow {
 }
 
 impl ParsedRow {
-    pub(super) fn new(row: Row, sender: Option<&ServiceName>) -> Self {
+    pub(super) fn new(row: Row, sender: DefaultSender<'_>, charset: Charset) -> Self {
         let Row { id, message, context, attempts } = row;
-        let (text, fields) = match parse(message.as_deref()) {
-            Ok(parsed) => parsed,
+
+        let (payload, (target, key)) = match parse(message.as_deref()) {
+            Ok((text, fields)) => (
+                payload(text, &fields, &context, sender),
+                target_and_key(|name| Some(fields.get(name)?.get())),
+            ),
             Err(reason) => {
-                return Self {
-                    id,
-                    context,
-                    attempts,
-                    payload: Err(reason),
-                    target: String::new(),
-                    key: None,
-                };
+                let text = String::from_utf8_lossy(message.as_deref().unwrap_or_default());
+                let fields = broken_json::fields(&text);
+                (Err(reason), target_and_key(|name| fields.get(name).copied()))
             }
         };
-
-        let field = |name: &str| fields.get(name).and_then(|value| name_text(value));
-        let target = field("topic").or_else(|| field("target_service")).unwrap_or_default();
-        let key = field("ordering_key").map(|key| format!("{target}/{key}"));
-
-        let payload = if text.len() > MAX_BATCH_BYTES {
-            Err(too_large())
-        } else if !IdempotencyKey::is_valid(&id.idempotency_key) {
-            Err("the column idempotency_key must have 1 to 255 characters".to_owned())
-        } else if fields.contains_key("saga") {
-            SagaStart::parse(text, &context, sender).map(|start| RowPayload::Saga(Box::new(start)))
-        } else {
-            Ok(RowPayload::Message(with_sender(text, &fields, sender)))
-        };
-        Self { id, context, attempts, payload, target, key }
+        Self { id, context, attempts, payload, target, key: key.map(|key| charset.escape(&key)) }
     }
 
     pub(super) fn message(&self) -> Option<&str> {
@@ -78,13 +74,47 @@ impl ParsedRow {
     }
 }
 
+fn payload(
+    text: &str,
+    fields: &Fields<'_>,
+    context: &MessageContext,
+    sender: DefaultSender<'_>,
+) -> Result<RowPayload, String> {
+    if text.len() > MAX_BATCH_BYTES {
+        Err(too_large())
+    } else if !context.idempotency_key.as_deref().is_some_and(IdempotencyKey::is_valid) {
+        Err("the column idempotency_key must have 1 to 255 characters in UTF-8".to_owned())
+    } else if fields.contains_key("saga") {
+        SagaStart::parse(text, context, sender).map(|start| RowPayload::Saga(Box::new(start)))
+    } else {
+        with_sender(text, fields, sender).map(RowPayload::Message)
+    }
+}
+
+/// `field` gives the JSON text of a field's value.
+fn target_and_key<'a>(field: impl Fn(&str) -> Option<&'a str>) -> (String, Option<String>) {
+    let name = |name: &str| name_text(field(name)?);
+    let target = name("topic").or_else(|| name("target_service")).unwrap_or_default();
+    let key = name("ordering_key").map(|key| format!("{target}/{key}"));
+    (target, key)
+}
+
 /// Adds the sender to the text of an object that names none.
-pub(super) fn with_sender(text: &str, fields: &Fields<'_>, sender: Option<&ServiceName>) -> String {
-    match sender.zip(text.strip_prefix('{')) {
-        Some((sender, rest)) if !fields.is_empty() && !fields.contains_key("sender_service") => {
-            format!(r#"{{"sender_service":"{sender}",{rest}"#)
+pub(super) fn with_sender(
+    text: &str,
+    fields: &Fields<'_>,
+    sender: DefaultSender<'_>,
+) -> Result<String, String> {
+    let named = fields.get("sender_service").map(|value| value.get());
+
+    match (sender, named, text.strip_prefix('{')) {
+        (DefaultSender::SharedWith(other), None | Some("null"), _) => Err(format!(
+            "the row has no sender_service, and a relay of {other} reads this table, too: give each service a table of its own"
+        )),
+        (DefaultSender::Named(sender), None, Some(rest)) if !fields.is_empty() => {
+            Ok(format!(r#"{{"sender_service":"{sender}",{rest}"#))
         }
-        _ => text.to_owned(),
+        _ => Ok(text.to_owned()),
     }
 }
 
@@ -107,9 +137,8 @@ fn too_large() -> String {
 }
 
 /// The hub refuses a key such as the number 7, but the row must still block the key `"7"`.
-fn name_text(value: &RawValue) -> Option<String> {
-    let text = serde_json::from_str::<Option<String>>(value.get())
-        .unwrap_or_else(|_| Some(value.get().to_owned()))?;
+fn name_text(value: &str) -> Option<String> {
+    let text = serde_json::from_str::<Option<String>>(value).unwrap_or_else(|_| Some(value.to_owned()))?;
     Some(storable(&text, MAX_NAME_CHARS))
 }
 

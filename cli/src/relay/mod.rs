@@ -1,10 +1,14 @@
 //! `relay`: sends the rows of an application's outbox table to the hub, until it is stopped.
 
 mod batch;
+mod broken_json;
 mod entry;
+mod error;
 mod monitor;
+mod reporter;
 mod round;
 mod saga;
+mod sender;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use error::RoundError;
 use hub_core::id::ServiceName;
 use hub_core::parse;
 use hub_node::config::file_name;
@@ -19,7 +24,8 @@ use hub_node_workers::lifecycle::Signals;
 use hub_storage::ServerUrl;
 use hub_storage::outgoing::Database;
 use monitor::Monitor;
-use round::{Relay, RoundError};
+use reporter::Reporter;
+use round::{Relay, RoundOutcome};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -72,18 +78,49 @@ impl Args {
     }
 }
 
+/// What the relay does when the hub refuses its token.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnRefusedToken {
+    /// Only a restart reads a new token.
+    Exit,
+    /// A token file that has worked once will be renewed.
+    ExitAtStart,
+    /// The probes show the failure. A sidecar that exits would take its application's pod out of service.
+    Retry,
+}
+
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let database = args.database()?;
     if args.print_schema {
         return output::print(database.schema().trim_end().as_bytes());
     }
 
+    for name in database.ignored_parameters() {
+        let is_schema = matches!(name.as_str(), "schema" | "search_path" | "currentSchema");
+        let cure = if is_schema { ": write options=-csearch_path=NAME" } else { "" };
+        output::note(&format!("warning: the parameter {name} is not supported, and has no effect{cure}"));
+    }
+
     let signals = Signals::catch().map_err(Failure::failed)?;
     let monitor = Arc::new(Monitor::new().map_err(Failure::failed)?);
     // The relay repeats a request in its next round, so that a standby gets a turn.
     let client = args.client.client()?.one_round().telling(|_| {});
-    let relay = Relay::new(database, client, args.sender, Arc::clone(&monitor));
-    let relaying = Box::pin(relay_until_stopped(relay, &monitor, signals));
+    let reporter = Arc::new(Reporter::new(&client, args.sender.clone(), Arc::clone(&monitor))?);
+    let relay = Relay::new(database, client, args.sender, Arc::clone(&monitor), Arc::clone(&reporter));
+
+    let on_refusal = match (args.listen, args.client.token_file()?) {
+        (Some(_), _) => OnRefusedToken::Retry,
+        (None, Some(_)) => OnRefusedToken::ExitAtStart,
+        (None, None) => OnRefusedToken::Exit,
+    };
+    let relaying = Box::pin(async {
+        tokio::select! {
+            result = relay_until_stopped(relay, &monitor, signals, on_refusal) => result?,
+            never = reporter.run() => match never {},
+        }
+        reporter.report_stop().await;
+        Ok(())
+    });
 
     let Some(address) = args.listen else { return relaying.await };
     let listener = TcpListener::bind(address)
@@ -102,6 +139,7 @@ async fn relay_until_stopped(
     mut relay: Relay,
     monitor: &Monitor,
     mut signals: Signals,
+    mut on_refusal: OnRefusedToken,
 ) -> Result<(), Failure> {
     loop {
         let mut round = Box::pin(relay.round());
@@ -116,12 +154,17 @@ async fn relay_until_stopped(
         };
 
         let pause = match result {
-            Ok(rows) => {
-                monitor.record_success();
-                if rows == 0 { POLL_INTERVAL } else { Duration::ZERO }
+            Ok(RoundOutcome { has_progress, fault }) => {
+                if on_refusal == OnRefusedToken::ExitAtStart {
+                    on_refusal = OnRefusedToken::Retry;
+                }
+                match fault {
+                    Some(fault) => monitor.record_failure(&fault),
+                    None => monitor.record_success(),
+                }
+                if has_progress { Duration::ZERO } else { POLL_INTERVAL }
             }
-            // Only a restart reads a new token.
-            Err(RoundError::Token(error)) => return Err(error.into()),
+            Err(RoundError::Token(error)) if on_refusal != OnRefusedToken::Retry => return Err(error.into()),
             Err(error) => {
                 monitor.record_failure(&error);
                 DEFAULT_BACKOFF

@@ -1,5 +1,6 @@
 //! What the relay tells its operator: log lines, metrics and probes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,12 +10,14 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use hub_storage::outgoing::RowChanges;
+use hub_core::stats::STUCK_AFTER;
+use hub_storage::outgoing::{RowChanges, Summary};
 use message_hub_client::source;
 use parking_lot::Mutex;
 use prometheus::{Gauge, IntCounter, IntGauge, Registry, TEXT_FORMAT, TextEncoder};
+use tokio::sync::Notify;
 
-use super::round::RoundError;
+use super::error::RoundError;
 use crate::output;
 
 /// How often a lasting failure is logged.
@@ -27,7 +30,15 @@ pub(super) struct Monitor {
     sent: IntCounter,
     expired: IntCounter,
     refused: IntCounter,
-    failure_logged_at: Mutex<Option<Instant>>,
+    failure: Mutex<Option<LastingFailure>>,
+    summary: Mutex<Summary>,
+    summarized: Notify,
+}
+
+/// Rounds that have failed in a row.
+struct LastingFailure {
+    since: Instant,
+    next_log: Instant,
 }
 
 impl Monitor {
@@ -50,7 +61,17 @@ impl Monitor {
         registry.register(Box::new(expired.clone()))?;
         registry.register(Box::new(refused.clone()))?;
 
-        Ok(Self { registry, ready, oldest, sent, expired, refused, failure_logged_at: Mutex::default() })
+        Ok(Self {
+            registry,
+            ready,
+            oldest,
+            sent,
+            expired,
+            refused,
+            failure: Mutex::default(),
+            summary: Mutex::default(),
+            summarized: Notify::new(),
+        })
     }
 
     pub(super) fn router(self: &Arc<Self>) -> Router {
@@ -61,13 +82,36 @@ impl Monitor {
             .with_state(Arc::clone(self))
     }
 
-    pub(super) fn record_oldest(&self, seconds: f64) {
-        self.oldest.set(seconds);
+    pub(super) fn summary(&self) -> Summary {
+        self.summary.lock().clone()
     }
 
-    /// Logs one line for all refusals, and none for retries: the table has every reason.
+    pub(super) async fn first_summary(&self) {
+        self.summarized.notified().await;
+    }
+
+    pub(super) fn failing_for(&self) -> Duration {
+        self.failure.lock().as_ref().map_or(Duration::ZERO, |failure| source::instant() - failure.since)
+    }
+
+    pub(super) fn record_summary(&self, summary: &Summary) {
+        self.oldest.set(summary.oldest_seconds);
+        let before = std::mem::replace(&mut *self.summary.lock(), summary.clone());
+        self.summarized.notify_one();
+
+        // This also names a row that no round reads, such as one with an unknown status.
+        let is_stuck = |summary: &Summary| summary.oldest_seconds >= STUCK_AFTER.as_secs_f64();
+        if let Some(id) = summary.first_id.filter(|_| is_stuck(summary) && !is_stuck(&before)) {
+            output::note(&format!("warning: row {id} has waited for {:.0} seconds", summary.oldest_seconds));
+        }
+    }
+
+    pub(super) fn record_sent(&self, rows: usize) {
+        self.sent.inc_by(rows as u64);
+    }
+
+    /// Logs one line for each reason of a refusal, and none for retries: the table has the latest reason.
     pub(super) fn record_changes(&self, changes: &RowChanges) {
-        self.sent.inc_by(changes.accepted.len() as u64);
         self.refused.inc_by(changes.refused.len() as u64);
 
         for row in &changes.expired {
@@ -75,20 +119,24 @@ impl Monitor {
             output::note(&format!("warning: row {} has expired unsent, and is deleted", row.id));
         }
 
-        let mut new = changes.refused.iter().filter(|refusal| refusal.attempts == 1);
-        if let Some(first) = new.next() {
-            let others = match new.count() {
-                0 => String::new(),
-                count => format!(" (and {count} more)"),
-            };
-            output::note(&format!("warning: row {} was refused{others}: {}", first.row.id, first.reason));
+        let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+        for refusal in &changes.refused {
+            if refusal.attempts == 1 || refusal.backoff_seconds.is_none() {
+                by_reason.entry(&refusal.reason).or_default().push(format!("row {}", refusal.row.id));
+            }
+        }
+        for (reason, rows) in by_reason {
+            let Some((first, others)) = rows.split_first() else { continue };
+            let others =
+                if others.is_empty() { String::new() } else { format!(" (and {})", others.join(", ")) };
+            output::note(&format!("warning: {first} was refused{others}: {}", output::one_line(reason)));
         }
     }
 
     pub(super) fn record_success(&self) {
         if self.ready.get() == 0 {
             self.ready.set(1);
-            *self.failure_logged_at.lock() = None;
+            *self.failure.lock() = None;
             output::note("relaying hub_outgoing");
         }
     }
@@ -97,9 +145,10 @@ impl Monitor {
         self.ready.set(0);
 
         let now = source::instant();
-        let mut logged_at = self.failure_logged_at.lock();
-        if logged_at.is_none_or(|at| now >= at + LOG_INTERVAL) {
-            *logged_at = Some(now);
+        let mut failure = self.failure.lock();
+        let failure = failure.get_or_insert(LastingFailure { since: now, next_log: now });
+        if now >= failure.next_log {
+            failure.next_log = now + LOG_INTERVAL;
             output::note(&format!(
                 "warning: retrying every second: {}",
                 output::one_line(&error.to_string())

@@ -1,120 +1,162 @@
 //! One round: lock, read, send, and write the results. A row is deleted only after the hub has accepted it or found it expired,
 //! so a crash at any point repeats rows with their idempotency keys, and loses none.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use hub_core::id::ServiceName;
-use hub_storage::outgoing::{self, BlockedRow, Database, ReadLimit, Row, RowChanges, Table};
-use message_hub_client::{Call, Client, Error, Problem, source};
-use serde_json::{Value, json};
-use tokio::time::error::Elapsed;
+use hub_storage::outgoing::{self, BlockedRow, Database, ReadLimit, Row, RowChanges, RowId, Summary, Table};
+use message_hub_client::{Client, source};
 use tokio::time::timeout;
 
 use super::batch::Batch;
-use super::entry::{MAX_ROW_BYTES, ParsedRow};
+use super::entry::{DefaultSender, MAX_ROW_BYTES, ParsedRow};
+use super::error::RoundError;
 use super::monitor::Monitor;
-use crate::batch_policy::{
-    BatchResponse, MAX_BATCH_BYTES, MAX_BATCH_SIZE, atomic_results, may_accept_smaller,
-};
+use super::reporter::Reporter;
+use super::sender::Sender;
+use crate::batch_policy::{MAX_BATCH_BYTES, MAX_BATCH_SIZE};
 
-const BATCH_PATH: &str = "/api/v1/messages/batch";
 const READ_LIMIT: ReadLimit =
     ReadLimit { rows: MAX_BATCH_SIZE, bytes: MAX_BATCH_BYTES / 2, message_bytes: MAX_ROW_BYTES };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failover, the old server may never respond.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(40);
-/// A batch that has made progress ends after this time, so that its results are written before the lock expires.
-const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for an empty table in a file that shows no change.
+const IDLE_SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many sagas are started at a time.
-const SAGA_CONCURRENCY: usize = 32;
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RoundError {
-    #[error(transparent)]
-    Database(#[from] outgoing::Error),
-    #[error("the database does not respond")]
-    DatabaseTimeout(#[from] Elapsed),
-    #[error(transparent)]
-    Token(Error),
-    #[error("the relay needs a hub of version 0.4 or later")]
-    OldHub,
-    #[error("the hub's response does not match the request")]
-    Mismatch,
-    #[error(transparent)]
-    Hub(Error),
+/// A round that has reached its end.
+#[derive(Default)]
+pub(super) struct RoundOutcome {
+    /// Whether any row has changed.
+    pub(super) has_progress: bool,
+    /// What needs an operator, although rows pass.
+    pub(super) fault: Option<RoundError>,
 }
 
-impl From<Error> for RoundError {
-    fn from(error: Error) -> Self {
-        match error.problem() {
-            // A proxy's response has no code.
-            Some(problem) if matches!(problem.status, 401 | 403) && !problem.code.is_empty() => {
-                Self::Token(error)
-            }
-            Some(problem) if problem.errors.iter().any(|field| field.pointer == "/contexts") => Self::OldHub,
-            _ => Self::Hub(error),
-        }
-    }
+/// A table with its last summary.
+struct OpenTable {
+    table: Table,
+    summary: Summary,
+    summarized_at: Option<Instant>,
 }
 
 pub(super) struct Relay {
     database: Database,
-    /// `None` after an error: to close the connection releases the lock.
-    table: Option<Table>,
+    /// `None` after an error of the database: to close the connection releases the lock.
+    table: Option<OpenTable>,
     client: Client,
-    has_reached_hub: bool,
-    sender: Option<ServiceName>,
+    /// `None` until the hub has responded, and after each failure.
+    sender: Option<Sender>,
+    default_sender: Option<ServiceName>,
+    /// Rows that the hub has, and that may still be in the table. They are not sent again: the hub forgets their keys.
+    undeleted: HashSet<RowId>,
     monitor: Arc<Monitor>,
+    reporter: Arc<Reporter>,
 }
 
 impl Relay {
-    pub(super) const fn new(
+    pub(super) fn new(
         database: Database,
         client: Client,
-        sender: Option<ServiceName>,
+        default_sender: Option<ServiceName>,
         monitor: Arc<Monitor>,
+        reporter: Arc<Reporter>,
     ) -> Self {
-        Self { database, table: None, client, has_reached_hub: false, sender, monitor }
+        Self {
+            database,
+            table: None,
+            client,
+            sender: None,
+            default_sender,
+            undeleted: HashSet::new(),
+            monitor,
+            reporter,
+        }
     }
 
-    /// Returns how many rows have changed.
-    pub(super) async fn round(&mut self) -> Result<usize, RoundError> {
-        let mut table = match self.table.take() {
-            Some(table) => table,
-            None => self.database.connect(source::instant() + CONNECT_TIMEOUT).await?,
+    pub(super) async fn round(&mut self) -> Result<RoundOutcome, RoundError> {
+        let mut open = match self.table.take() {
+            Some(open) => open,
+            None => {
+                let table = self.database.connect(source::instant() + CONNECT_TIMEOUT).await?;
+                OpenTable { table, summary: Summary::default(), summarized_at: None }
+            }
         };
-        let mut changes = RowChanges::default();
-        let mut batches = timeout(DATABASE_TIMEOUT, self.read(&mut table, &mut changes)).await??;
 
-        // What the hub has responded counts even if a later request fails.
-        let sent = self.send_all(&mut batches).await;
-        for batch in batches {
-            batch.finish(&mut changes);
+        let result = self.round_on(&mut open).await;
+        if !matches!(result, Err(RoundError::Database(_) | RoundError::DatabaseTimeout(_))) {
+            self.table = Some(open);
+        }
+        result
+    }
+
+    async fn round_on(&mut self, open: &mut OpenTable) -> Result<RoundOutcome, RoundError> {
+        let now = source::instant();
+        let is_idle = open.table.is_unchanged(now)? && open.summary.rows == 0;
+        let interval = if is_idle { IDLE_SUMMARY_INTERVAL } else { SUMMARY_INTERVAL };
+        if open.summarized_at.is_none_or(|at| now >= at + interval) {
+            open.summary = timeout(DATABASE_TIMEOUT, open.table.summarize()).await??;
+            open.summarized_at = Some(now);
+            self.monitor.record_summary(&open.summary);
         }
 
-        timeout(DATABASE_TIMEOUT, table.end_round(&changes)).await??;
-        self.table = Some(table);
-        self.monitor.record_changes(&changes);
+        // This comes before the lock, so that a relay without a hub does not hold up one that has it.
+        let is_token_refused = self.reporter.take_token_refusal();
+        let sender = match self.sender.take() {
+            Some(sender) if !is_token_refused => sender,
+            _ => Sender::connect(&self.client).await?,
+        };
+        let mut outcome =
+            if is_idle { RoundOutcome::default() } else { self.relay_rows(&mut open.table, &sender).await? };
+        self.sender = Some(sender);
 
-        sent.map(|()| {
-            changes.accepted.len() + changes.expired.len() + changes.refused.len() + changes.blocked.len()
+        if open.summary.may_hide_rows {
+            outcome.fault = Some(outgoing::Error::RowSecurity.into());
+        }
+        Ok(outcome)
+    }
+
+    async fn relay_rows(&mut self, table: &mut Table, sender: &Sender) -> Result<RoundOutcome, RoundError> {
+        let mut changes = RowChanges::default();
+        let mut batches = timeout(DATABASE_TIMEOUT, self.read(table, &mut changes)).await??;
+        let has_read = !batches.is_empty();
+        let sent_earlier = changes.accepted.len();
+
+        // What the hub has responded counts even if a later request fails.
+        let sent = sender.send_all(&mut batches).await;
+        for batch in batches {
+            batch.finish(table.charset(), &mut changes);
+        }
+        self.monitor.record_sent(changes.accepted.len() - sent_earlier);
+        if has_read {
+            self.undeleted = changes.accepted.iter().cloned().collect();
+        }
+
+        let deleted = timeout(DATABASE_TIMEOUT, table.end_round(&changes)).await??;
+        self.undeleted.retain(|row| !deleted.contains(&row.id));
+        changes.expired.retain(|row| deleted.contains(&row.id));
+        self.monitor.record_changes(&changes);
+        sent?;
+
+        // A row that is missed once may just have been deleted by somebody else.
+        let undeletable = changes.accepted.iter().take(sent_earlier).find(|row| !deleted.contains(&row.id));
+        Ok(RoundOutcome {
+            has_progress: deleted.len() + changes.refused.len() + changes.blocked.len() > 0,
+            fault: undeletable.map(|row| RoundError::Undeletable(row.id)),
         })
     }
 
     /// Returns no batch if another relay has the lock. No key is in two batches.
     async fn read(&self, table: &mut Table, changes: &mut RowChanges) -> Result<Vec<Batch>, outgoing::Error> {
-        let has_lock = table.begin_round().await?;
-        self.monitor.record_oldest(table.oldest_seconds().await?);
-
         let mut batches = Vec::new();
-        if has_lock {
-            let due = self.entries(table.due(READ_LIMIT).await?);
-            let unblocked = self.entries(table.unblocked(READ_LIMIT).await?);
-            let pending = self.read_pending(table, changes).await?;
+        if let Some(pending) = table.begin_round(READ_LIMIT).await? {
+            let rows = [table.due(READ_LIMIT).await?, table.unblocked(READ_LIMIT).await?, pending];
+            let [due, unblocked, pending] = rows.map(|rows| self.parse_unsent(rows, table, changes));
+            let pending = block_behind_waiting_rows(pending, table, changes).await?;
             batches.extend([due, unblocked, pending].map(Batch::new));
         }
 
@@ -122,119 +164,39 @@ impl Relay {
         Ok(batches)
     }
 
-    /// Blocks the new rows whose key has rows that wait, and returns the others.
-    async fn read_pending(
-        &self,
-        table: &mut Table,
-        changes: &mut RowChanges,
-    ) -> Result<Vec<ParsedRow>, outgoing::Error> {
-        let entries = self.entries(table.pending(READ_LIMIT).await?);
-        let blocked_keys =
-            table.blocked_keys(entries.iter().filter_map(|entry| entry.key.as_deref()).collect()).await?;
+    /// Parses the rows, except those that only have to be deleted.
+    fn parse_unsent(&self, rows: Vec<Row>, table: &Table, changes: &mut RowChanges) -> Vec<ParsedRow> {
+        let (sent, unsent): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|row| self.undeleted.contains(&row.id));
+        changes.accepted.extend(sent.into_iter().map(|row| row.id));
 
-        let mut free = Vec::new();
-        for entry in entries {
-            match entry.key {
-                Some(key) if blocked_keys.contains(&key) => {
-                    changes.blocked.push(BlockedRow { row: entry.id, blocked_key: key })
-                }
-                _ => free.push(entry),
-            }
-        }
-        Ok(free)
-    }
-
-    fn entries(&self, rows: Vec<Row>) -> Vec<ParsedRow> {
-        rows.into_iter().map(|row| ParsedRow::new(row, self.sender.as_ref())).collect()
-    }
-
-    async fn send_all(&mut self, batches: &mut [Batch]) -> Result<(), RoundError> {
-        // A wrong address or token shows at the start, and not only with the first row.
-        if !self.has_reached_hub {
-            self.client.send(Call::post(BATCH_PATH).json(r#"{"messages":[],"contexts":[]}"#)).await?;
-            self.has_reached_hub = true;
-        }
-
-        for batch in &mut *batches {
-            self.send(batch).await?;
-        }
-
-        // Sagas come last: they need the control group, and messages may pass without it.
-        let deadline = source::instant() + BATCH_TIMEOUT;
-        for batch in batches {
-            self.start_sagas(batch, deadline).await?;
-        }
-        Ok(())
-    }
-
-    async fn start_sagas(&self, batch: &mut Batch, deadline: Instant) -> Result<(), RoundError> {
-        for rows in batch.sagas().chunks(SAGA_CONCURRENCY) {
-            let results = join_all(rows.iter().map(|(_, start)| start.send(&self.client))).await;
-
-            let mut failure = None;
-            for ((index, _), result) in rows.iter().zip(results) {
-                match result {
-                    Ok(()) => batch.record(&[*index], vec![None]),
-                    // This includes a 403: a token without the scope for sagas still sends messages. A 5xx is not the row's fault.
-                    Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
-                        batch.record(&[*index], vec![Some(*problem)])
-                    }
-                    Err(error) => failure = Some(error),
-                }
-            }
-
-            if let Some(error) = failure {
-                return Err(error.into());
-            }
-            if source::instant() > deadline {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    async fn send(&self, batch: &mut Batch) -> Result<(), RoundError> {
-        let deadline = source::instant() + BATCH_TIMEOUT;
-
-        while let Some(part) = batch.next_part() {
-            match self.client.send(Call::post(BATCH_PATH).json(batch.body(&part))).await {
-                Ok(response) => {
-                    batch.record(&part, parse_results(response.json::<BatchResponse>()?.results, part.len())?)
-                }
-                Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, part.len()) => {
-                    batch.record(&part, parse_results(results, part.len())?);
-                }
-                Err(Error::Refused(problem)) if part.len() > 1 && may_accept_smaller(&problem) => {
-                    batch.split(part)
-                }
-                Err(Error::Refused(problem)) if concerns_row(&problem) => {
-                    batch.record(&part, vec![Some(*problem)])
-                }
-                Err(error) => return Err(error.into()),
-            }
-
-            if source::instant() > deadline && batch.has_accepted() {
-                break;
-            }
-        }
-        Ok(())
+        let shared_with = self.reporter.shared_with();
+        let sender = match (&shared_with, &self.default_sender) {
+            (Some(other), _) => DefaultSender::SharedWith(other),
+            (None, Some(own)) => DefaultSender::Named(own),
+            (None, None) => DefaultSender::Token,
+        };
+        unsent.into_iter().map(|row| ParsedRow::new(row, sender, table.charset())).collect()
     }
 }
 
-/// Whether a request with one row was refused for that row or its target, so that other rows may pass.
-fn concerns_row(problem: &Problem) -> bool {
-    let policies = problem.raw.as_ref().map(|body| &body["violated-policies"]);
-    problem.status == 413 || policies == Some(&json!(["target"]))
-}
+/// Blocks the new rows whose key has rows that wait, and returns the others.
+async fn block_behind_waiting_rows(
+    entries: Vec<ParsedRow>,
+    table: &mut Table,
+    changes: &mut RowChanges,
+) -> Result<Vec<ParsedRow>, outgoing::Error> {
+    let blocked_keys =
+        table.blocked_keys(entries.iter().filter_map(|entry| entry.key.as_deref()).collect()).await?;
 
-fn parse_results(results: Vec<Value>, count: usize) -> Result<Vec<Option<Problem>>, RoundError> {
-    if results.len() != count {
-        return Err(RoundError::Mismatch);
+    let mut free = Vec::new();
+    for entry in entries {
+        match entry.key {
+            Some(key) if blocked_keys.contains(&key) => {
+                changes.blocked.push(BlockedRow { row: entry.id, blocked_key: key })
+            }
+            _ => free.push(entry),
+        }
     }
-
-    let parse = |result: Value| match result.get("id") {
-        Some(_) => Ok(None),
-        None => serde_json::from_value(result).map(Some).map_err(|_| RoundError::Mismatch),
-    };
-    results.into_iter().map(parse).collect()
+    Ok(free)
 }

@@ -1,6 +1,5 @@
 //! A row that starts a saga, and the request for it.
 
-use hub_core::id::ServiceName;
 use hub_types::message_input::MessageContext;
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
@@ -9,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::entry::{parse_object, with_sender};
+use super::entry::{DefaultSender, parse_object, with_sender};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,7 +29,7 @@ impl SagaStart {
     pub(super) fn parse(
         text: &str,
         context: &MessageContext,
-        sender: Option<&ServiceName>,
+        sender: DefaultSender<'_>,
     ) -> Result<Self, String> {
         let row: SagaRow<'_> =
             serde_json::from_str(text).map_err(|error| format!("the row of a saga is not valid: {error}"))?;
@@ -46,7 +45,7 @@ impl SagaStart {
         // In quotes, a key keeps its spaces and its own quotes.
         let key = json!(key).to_string();
         let call =
-            Call::post("/api/v1/sagas").json(with_sender(row.saga.get(), &fields, sender)).key(Some(key));
+            Call::post("/api/v1/sagas").json(with_sender(row.saga.get(), &fields, sender)?).key(Some(key));
         Ok(Self { call, headers: trace_headers(context) })
     }
 
@@ -83,7 +82,7 @@ mod tests {
             correlation_id: Some("order ä".to_owned()),
             ..MessageContext::default()
         };
-        SagaStart::parse(text, &context, Some(&"shop".parse().unwrap()))
+        SagaStart::parse(text, &context, DefaultSender::Named(&"shop".parse().unwrap()))
     }
 
     #[test]

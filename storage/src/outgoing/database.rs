@@ -6,6 +6,8 @@ use std::time::Instant;
 use secrecy::ExposeSecret as _;
 
 use super::connection::Connection;
+use super::postgres::PostgresSession;
+use super::sqlite::SqliteFile;
 use super::{Error, Table};
 use crate::ServerUrl;
 use crate::postgres::SetupError;
@@ -37,6 +39,15 @@ impl Database {
         }
     }
 
+    /// The names of the URL's parameters that have no effect.
+    #[must_use]
+    pub fn ignored_parameters(&self) -> Vec<String> {
+        match &self.0 {
+            Location::Postgres(connector) => connector.ignored_parameters(),
+            Location::Sqlite(_) => Vec::new(),
+        }
+    }
+
     /// The statements that create the table.
     #[must_use]
     pub const fn schema(&self) -> &'static str {
@@ -49,8 +60,10 @@ impl Database {
     /// Creates neither the database nor the table.
     pub async fn connect(&self, deadline: Instant) -> Result<Table, Error> {
         let connection = match &self.0 {
-            Location::Postgres(connector) => Connection::postgres(connector, deadline).await?,
-            Location::Sqlite(path) => Connection::sqlite(path).await?,
+            Location::Postgres(connector) => {
+                Connection::Postgres(PostgresSession::connect(connector, deadline).await?)
+            }
+            Location::Sqlite(path) => Connection::Sqlite(SqliteFile::new(path)),
         };
         Ok(Table::new(connection))
     }

@@ -5,10 +5,14 @@ pub(super) struct Dialect {
     pub(super) items: &'static str,
     /// Whether `blocked_key` is in the JSON array `$1`, in a form that reads the index in its order.
     pub(super) is_listed_key: &'static str,
-    pub(super) message_bytes: &'static str,
+    /// The text of a column of any type as bytes, which need not be valid UTF-8.
+    pub(super) bytes: fn(&str) -> String,
+    /// The end of `o.idempotency_key` in hexadecimal, which can be compared whatever the column holds.
+    pub(super) key_hex: &'static str,
+    pub(super) message_size: &'static str,
     /// The seconds since `created_at`.
     pub(super) age: &'static str,
-    /// The end of an item's `backoff_seconds`.
+    /// The end of an item's `backoff_seconds`; null if that is null.
     pub(super) backoff_end: &'static str,
     /// Comparable with `backoff_end`.
     pub(super) now: &'static str,
@@ -18,8 +22,15 @@ pub(super) struct Dialect {
 pub(super) const POSTGRES: Dialect = Dialect {
     items: "jsonb_array_elements($1::jsonb)",
     is_listed_key: "blocked_key = ANY (ARRAY(SELECT jsonb_array_elements_text($1::jsonb)))",
-    message_bytes: "convert_to(message, 'UTF8')",
-    age: "extract(epoch FROM now() - created_at)::float8",
+    bytes: |column| {
+        format!(
+            "convert_to({column}::text, CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END)"
+        )
+    },
+    key_hex: "encode(convert_to(right(coalesce(o.idempotency_key::text, ''), 255), getdatabaseencoding()), 'hex')",
+    message_size: "octet_length(message::text)",
+    // An infinite time cannot be subtracted.
+    age: "extract(epoch FROM now())::float8 - extract(epoch FROM created_at::timestamptz)::float8",
     backoff_end: "statement_timestamp() + (value ->> 'backoff_seconds')::float8 * interval '1 second'",
     now: "now()",
     skip_locked: "FOR UPDATE SKIP LOCKED",
@@ -28,9 +39,16 @@ pub(super) const POSTGRES: Dialect = Dialect {
 pub(super) const SQLITE: Dialect = Dialect {
     items: "json_each($1)",
     is_listed_key: "blocked_key IN (SELECT value FROM json_each($1))",
-    message_bytes: "CAST(message AS BLOB)",
+    bytes: |column| format!("CAST({column} AS BLOB)"),
+    key_hex: "hex(substr(CAST(o.idempotency_key AS BLOB), -255))",
+    message_size: "octet_length(message)",
     age: "unixepoch('subsec') - unixepoch(created_at, 'auto', 'subsec')",
     backoff_end: "datetime('now', 'subsec', (value ->> 'backoff_seconds') || ' seconds')",
     now: "datetime('now', 'subsec')",
     skip_locked: "",
 };
+
+/// Like [`Dialect::bytes`], in the encoding of a PostgreSQL database.
+pub(super) fn unconverted_bytes(column: &str) -> String {
+    format!("convert_to({column}::text, getdatabaseencoding())")
+}

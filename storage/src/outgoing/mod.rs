@@ -1,15 +1,19 @@
 //! The outbox table `hub_outgoing` in an application's own database, for `message-hub relay`.
 
+mod charset;
 mod connection;
 mod database;
 mod dialect;
+mod postgres;
+mod sqlite;
 mod table;
 
 use std::io;
 use std::path::PathBuf;
 
+pub use charset::Charset;
 pub use database::Database;
-pub use table::{BlockedRow, ReadLimit, RefusedRow, Row, RowChanges, RowId, Table};
+pub use table::{BlockedRow, ReadLimit, RefusedRow, Row, RowChanges, RowId, Summary, Table};
 
 use crate::postgres::SetupError;
 
@@ -27,6 +31,20 @@ pub enum Error {
         "the table hub_outgoing does not exist: run your migrations, or the SQL of `relay --print-schema`"
     )]
     NoTable,
+    /// The role cannot record its results.
+    #[error("permission denied: the relay's role needs SELECT, UPDATE and DELETE on hub_outgoing")]
+    Privileges,
+    /// The role may not see or change all rows.
+    #[error(
+        "row-level security can keep rows of hub_outgoing from the relay: give its role BYPASSRLS, or a policy with USING (true) and no restrictive one"
+    )]
+    RowSecurity,
+    /// The SQLite database is not in UTF-8.
+    #[error("the database is in UTF-16, and the relay needs UTF-8")]
+    Utf16,
+    /// A text has bytes that mean nothing in the database's encoding.
+    #[error("hub_outgoing: {0}")]
+    Untranslatable(String),
     /// A statement failed.
     #[error("hub_outgoing: {0}")]
     Statement(String),
@@ -34,6 +52,8 @@ pub enum Error {
 
 /// PostgreSQL's `undefined_table`.
 const UNDEFINED_TABLE: &str = "42P01";
+/// PostgreSQL's `untranslatable_character`.
+const UNTRANSLATABLE_CHARACTER: &str = "22P05";
 
 impl From<sqlx::Error> for Error {
     fn from(error: sqlx::Error) -> Self {
@@ -42,6 +62,9 @@ impl From<sqlx::Error> for Error {
             || refusal.message().starts_with("no such table")
         {
             return Self::NoTable;
+        }
+        if refusal.code().as_deref() == Some(UNTRANSLATABLE_CHARACTER) {
+            return Self::Untranslatable(refusal.message().to_owned());
         }
         Self::Statement(refusal.message().to_owned())
     }

@@ -3,25 +3,30 @@
 //! A row is `pending`, `refused`, or `blocked` behind an earlier row of its ordering key. The latter two have that key in `blocked_key`.
 
 use std::collections::HashSet;
+use std::time::Instant;
 
 use hub_core::message::MessageContext;
 use serde::Serialize;
 use serde_json::json;
 
-use super::Error;
 use super::connection::Connection;
-use super::dialect::Dialect;
+use super::dialect::{Dialect, unconverted_bytes};
+use super::{Charset, Error};
 
 /// How many blocked keys a round examines.
 const KEYS_PER_ROUND: usize = 500;
+/// A summary counts no further.
+const MAX_COUNT: u32 = 10_000;
+/// More than any valid idempotency key, trace or correlation id has.
+const MAX_CONTEXT_BYTES: usize = 2_048;
 
 /// Identifies a row, even if ids begin again after a `TRUNCATE`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct RowId {
     /// Its position.
     pub id: i64,
-    /// Its random key.
-    pub idempotency_key: String,
+    /// Its random key, in hexadecimal.
+    pub key_hex: String,
 }
 
 /// A row to send.
@@ -31,7 +36,7 @@ pub struct Row {
     pub id: RowId,
     /// Its message, unchecked; `None` if it exceeds [`ReadLimit::message_bytes`].
     pub message: Option<Vec<u8>>,
-    /// Its key, trace and correlation id.
+    /// Its key, trace and correlation id, as far as they are UTF-8.
     pub context: MessageContext,
     /// How often it was refused.
     pub attempts: u32,
@@ -73,8 +78,8 @@ pub struct RefusedRow {
     pub reason: String,
     /// How often it was refused, including this time.
     pub attempts: u32,
-    /// When to try again.
-    pub backoff_seconds: f64,
+    /// When to try again; `None` if a person has to decide that.
+    pub backoff_seconds: Option<f64>,
 }
 
 /// A row that waits for an earlier one.
@@ -85,6 +90,23 @@ pub struct BlockedRow {
     pub row: RowId,
     /// The key of both.
     pub blocked_key: String,
+}
+
+/// What waits in the table.
+#[derive(Clone, Debug, Default)]
+pub struct Summary {
+    /// The same for all relays of the table, until its server restarts.
+    pub table_id: String,
+    /// All rows, up to 10,000.
+    pub rows: u32,
+    /// The refused ones, likewise.
+    pub refused_rows: u32,
+    /// The id of the first row.
+    pub first_id: Option<i64>,
+    /// Its age; 0 without rows.
+    pub oldest_seconds: f64,
+    /// Whether there may be rows that the relay cannot see.
+    pub may_hide_rows: bool,
 }
 
 /// A connection to the table.
@@ -99,46 +121,99 @@ impl Table {
         Self { connection, key_cursor: String::new() }
     }
 
-    /// Returns whether this relay has got the lock. [`Self::end_round`] must follow either way.
-    pub async fn begin_round(&mut self) -> Result<bool, Error> {
-        self.connection.begin_round().await
+    /// Checks that the relay can work with the table, and counts its rows. Call it before the first round.
+    pub async fn summarize(&mut self) -> Result<Summary, Error> {
+        self.connection.begin().await?;
+        let (table_id, may_hide_rows) = match &mut self.connection {
+            Connection::Postgres(session) => {
+                session.inspect().await.map(|info| (info.id, info.may_hide_rows))?
+            }
+            Connection::Sqlite(file) => (file.inspect().await?, false),
+        };
+
+        let count = |selection: &str| {
+            format!(
+                "(SELECT CAST(count(*) AS INTEGER) FROM (SELECT 1 FROM hub_outgoing {selection} LIMIT {MAX_COUNT}) AS counted)"
+            )
+        };
+        let sql = format!(
+            "SELECT CAST(id AS BIGINT), {}, {}, {} FROM hub_outgoing o ORDER BY o.id LIMIT 1",
+            self.connection.dialect().age,
+            count("ORDER BY id"),
+            count("WHERE status = 'refused' ORDER BY retry_at"),
+        );
+        let first: Option<(Option<i64>, Option<f64>, i32, i32)> =
+            self.connection.fetch(sql, None).await?.pop();
+        self.connection.commit().await?;
+
+        let (first_id, age, rows, refused_rows) = first.unwrap_or_default();
+        Ok(Summary {
+            table_id,
+            rows: rows.unsigned_abs(),
+            refused_rows: refused_rows.unsigned_abs(),
+            first_id,
+            oldest_seconds: age.unwrap_or_default().max(0.0),
+            may_hide_rows,
+        })
     }
 
-    /// The age of the first row in seconds; 0 without rows.
-    pub async fn oldest_seconds(&mut self) -> Result<f64, Error> {
-        let sql = format!("SELECT {} FROM hub_outgoing ORDER BY id LIMIT 1", self.connection.dialect().age);
-        let ages: Vec<(Option<f64>,)> = self.connection.fetch(sql, None).await?;
-        Ok(ages.first().and_then(|(age,)| *age).unwrap_or_default().max(0.0))
+    /// What the relay may write into the table.
+    pub const fn charset(&self) -> Charset {
+        match &self.connection {
+            Connection::Postgres(session) => session.charset,
+            Connection::Sqlite(_) => Charset::Unicode,
+        }
     }
 
-    /// The first rows that were never refused or blocked. There is no cursor, because a row can commit after one with a larger id.
-    pub async fn pending(&mut self, limit: ReadLimit) -> Result<Vec<Row>, Error> {
-        self.read("status = 'pending' ORDER BY id", None, limit).await
+    /// Whether it is known without a query that nobody has written to the database of late.
+    pub fn is_unchanged(&mut self, now: Instant) -> Result<bool, Error> {
+        match &mut self.connection {
+            Connection::Postgres(_) => Ok(false),
+            Connection::Sqlite(file) => file.is_unchanged(now),
+        }
+    }
+
+    /// Takes the lock, and returns the first rows that were never refused or blocked, once their commits are durable. `None` if
+    /// another relay has its turn. [`Self::end_reads`] and [`Self::end_round`] must follow either way.
+    pub async fn begin_round(&mut self, limit: ReadLimit) -> Result<Option<Vec<Row>>, Error> {
+        if !self.connection.begin_and_lock().await? {
+            return Ok(None);
+        }
+
+        // There is no cursor, because a row can commit after one with a larger id.
+        let ids = self.select_ids("status = 'pending' ORDER BY id", None, limit).await?;
+        if !ids.is_empty() && !self.connection.flush(&ids).await? {
+            return Ok(None);
+        }
+
+        // Another relay may have had a round during the flush.
+        self.read_rows(&ids, "pending", limit).await.map(Some)
     }
 
     /// Refused rows whose backoff has ended, except those that an operator is correcting.
     pub async fn due(&mut self, limit: ReadLimit) -> Result<Vec<Row>, Error> {
         let Dialect { now, skip_locked, .. } = self.connection.dialect();
-        self.read(
-            &format!("status = 'refused' AND retry_at <= {now} ORDER BY retry_at {skip_locked}"),
-            None,
-            limit,
-        )
-        .await
+        let selection = format!("status = 'refused' AND retry_at <= {now} ORDER BY retry_at {skip_locked}");
+
+        let ids = self.select_ids(&selection, None, limit).await?;
+        self.read_rows(&ids, "refused", limit).await
     }
 
     /// The first blocked rows of keys whose refused row is gone. An operator may delete it, so all keys are examined in turn.
     pub async fn unblocked(&mut self, limit: ReadLimit) -> Result<Vec<Row>, Error> {
+        let name_bytes = (self.connection.dialect().bytes)("name");
         let sql = format!(
             "WITH RECURSIVE visited (name, position) AS ( \
                 SELECT min(blocked_key), 1 FROM hub_outgoing WHERE blocked_key > $1 \
                 UNION ALL \
                 SELECT (SELECT min(blocked_key) FROM hub_outgoing WHERE blocked_key > name), position + 1 \
                 FROM visited WHERE name IS NOT NULL AND position < {KEYS_PER_ROUND}) \
-             SELECT name, (SELECT 1 FROM hub_outgoing WHERE blocked_key = name AND status IN ('refused', 'pending') LIMIT 1) IS NULL \
+             SELECT {name_bytes}, (SELECT 1 FROM hub_outgoing WHERE blocked_key = name AND status IN ('refused', 'pending') LIMIT 1) IS NULL \
              FROM visited WHERE name IS NOT NULL ORDER BY position"
         );
-        let keys: Vec<(String, bool)> = self.connection.fetch(sql, Some(&self.key_cursor)).await?;
+        let keys: Vec<(Vec<u8>, bool)> = self.connection.fetch(sql, Some(&self.key_cursor)).await?;
+        let keys: Vec<_> =
+            keys.iter().map(|(key, is_free)| (String::from_utf8_lossy(key), *is_free)).collect();
         let free: Vec<_> = keys.iter().filter_map(|(key, is_free)| is_free.then_some(key)).collect();
 
         let mut rows = Vec::new();
@@ -147,11 +222,13 @@ impl Table {
             let selection = format!(
                 "{is_listed} AND blocked_key IS NOT NULL AND status = 'blocked' ORDER BY blocked_key, status, id"
             );
-            rows = self.read(&selection, Some(&json!(free).to_string()), limit).await?;
+            let ids = self.select_ids(&selection, Some(&json!(free).to_string()), limit).await?;
+            rows = self.read_rows(&ids, "blocked", limit).await?;
         }
 
         if rows.len() < limit.rows {
-            self.key_cursor = keys.get(KEYS_PER_ROUND - 1).map(|(key, _)| key.clone()).unwrap_or_default();
+            self.key_cursor =
+                keys.get(KEYS_PER_ROUND - 1).map(|(key, _)| key.to_string()).unwrap_or_default();
         }
         Ok(rows)
     }
@@ -176,29 +253,31 @@ impl Table {
         self.connection.end_reads().await
     }
 
-    /// Writes all changes or none, and releases the lock.
-    pub async fn end_round(&mut self, changes: &RowChanges) -> Result<(), Error> {
-        let Dialect { items, backoff_end, .. } = self.connection.dialect();
-        let is_item = "o.id = CAST(value ->> 'id' AS BIGINT) AND CAST(o.idempotency_key AS TEXT) = value ->> 'idempotency_key'";
-        let mut writes = Vec::new();
+    /// Writes all changes or none, and releases the lock. Returns the ids of the deleted rows. It leaves out a row that somebody has
+    /// locked, because all others would wait for that.
+    pub async fn end_round(&mut self, changes: &RowChanges) -> Result<HashSet<i64>, Error> {
+        let Dialect { items, backoff_end, key_hex, skip_locked, .. } = self.connection.dialect();
+        let is_item = format!("o.id = CAST(value ->> 'id' AS BIGINT) AND {key_hex} = value ->> 'key_hex'");
 
+        let mut deleted: Vec<(i64,)> = Vec::new();
         let ended: Vec<_> = changes.accepted.iter().chain(&changes.expired).collect();
         if !ended.is_empty() {
             let sql = format!(
-                "DELETE FROM hub_outgoing WHERE id IN (SELECT o.id FROM {items} CROSS JOIN hub_outgoing o WHERE {is_item})"
+                "DELETE FROM hub_outgoing WHERE id IN (SELECT o.id FROM {items} CROSS JOIN hub_outgoing o WHERE {is_item} {skip_locked}) \
+                 RETURNING CAST(id AS BIGINT)"
             );
-            writes.push((sql, json!(ended).to_string()));
+            deleted = self.connection.fetch(sql, Some(&json!(ended).to_string())).await?;
         }
 
         if !changes.refused.is_empty() {
-            // A correction that is not JSON has no key, but must not let the later rows pass.
+            // A broken correction may have no key, but must not let the later rows pass.
             let sql = format!(
                 "UPDATE hub_outgoing AS o SET status = 'refused', attempts = CAST(value ->> 'attempts' AS INTEGER), \
                     last_error = value ->> 'reason', retry_at = {backoff_end}, \
                     blocked_key = coalesce(value ->> 'blocked_key', blocked_key) \
                  FROM {items} WHERE {is_item}"
             );
-            writes.push((sql, json!(changes.refused).to_string()));
+            self.connection.fetch::<()>(sql, Some(&json!(changes.refused).to_string())).await?;
         }
 
         if !changes.blocked.is_empty() {
@@ -206,21 +285,23 @@ impl Table {
                 "UPDATE hub_outgoing AS o SET status = 'blocked', blocked_key = value ->> 'blocked_key' \
                  FROM {items} WHERE {is_item} AND status <> 'blocked'"
             );
-            writes.push((sql, json!(changes.blocked).to_string()));
+            self.connection.fetch::<()>(sql, Some(&json!(changes.blocked).to_string())).await?;
         }
 
-        self.connection.end_round(writes).await
+        self.connection.commit().await?;
+        Ok(deleted.into_iter().map(|(id,)| id).collect())
     }
 
-    /// Reads the sizes first, so that large messages do not fill the memory. The rows are in the order of their ids.
-    async fn read(
+    /// Reads only the sizes, so that large messages do not fill the memory.
+    async fn select_ids(
         &mut self,
         selection: &str,
         parameter: Option<&str>,
         limit: ReadLimit,
-    ) -> Result<Vec<Row>, Error> {
+    ) -> Result<Vec<i64>, Error> {
         let sql = format!(
-            "SELECT id, octet_length(message) FROM hub_outgoing WHERE {selection} LIMIT {}",
+            "SELECT CAST(id AS BIGINT) AS number, coalesce({}, 0) FROM hub_outgoing WHERE {selection} LIMIT {}",
+            self.connection.dialect().message_size,
             limit.rows
         );
         let sizes: Vec<(i64, i32)> = self.connection.fetch(sql, parameter).await?;
@@ -234,34 +315,74 @@ impl Table {
                 break;
             }
         }
-        if ids.is_empty() {
-            return Ok(Vec::new());
+        Ok(ids)
+    }
+
+    /// Those of the rows that have this status, in the order of their ids.
+    async fn read_rows(&mut self, ids: &[i64], status: &str, limit: ReadLimit) -> Result<Vec<Row>, Error> {
+        let dialect = self.connection.dialect();
+        let mut rows: Vec<Columns> = Vec::new();
+        let mut parts = vec![ids];
+
+        // One byte without a meaning in the database's encoding fails the whole statement. Halving finds its row.
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            let parameter = json!(part).to_string();
+            let found = self
+                .connection
+                .fetch(select_rows(dialect, dialect.bytes, status, limit), Some(&parameter))
+                .await;
+
+            match (found, &mut self.connection) {
+                (Err(Error::Untranslatable(_)), Connection::Postgres(session)) => {
+                    session.recover().await?;
+                    if part.len() > 1 {
+                        parts.extend(part.chunks(part.len().div_ceil(2)));
+                    } else {
+                        let sql = select_rows(dialect, unconverted_bytes, status, limit);
+                        rows.append(&mut session.fetch(sql, Some(&parameter)).await?);
+                    }
+                }
+                (found, _) => rows.append(&mut found?),
+            }
         }
 
-        let Dialect { items, message_bytes, .. } = self.connection.dialect();
-        let sql = format!(
-            "SELECT id, CAST(idempotency_key AS TEXT), CASE WHEN octet_length(message) <= {} THEN {message_bytes} END, \
-                CAST(traceparent AS TEXT), CAST(tracestate AS TEXT), CAST(correlation_id AS TEXT), attempts \
-             FROM hub_outgoing WHERE id IN (SELECT CAST(value AS BIGINT) FROM {items}) ORDER BY id",
-            limit.message_bytes
-        );
-        let rows: Vec<Columns> = self.connection.fetch(sql, Some(&json!(ids).to_string())).await?;
+        rows.sort_unstable_by_key(|(id, ..)| *id);
         Ok(rows.into_iter().map(to_row).collect())
     }
 }
 
-type Columns = (i64, String, Option<Vec<u8>>, Option<String>, Option<String>, Option<String>, i32);
+type Bytes = Option<Vec<u8>>;
+type Columns = (i64, String, Bytes, Bytes, Bytes, Bytes, Bytes, Option<i64>);
 
-fn to_row((id, key, message, traceparent, tracestate, correlation_id, attempts): Columns) -> Row {
+/// Selects [`Columns`] in forms that decode, whatever a row holds.
+fn select_rows(dialect: &Dialect, bytes: fn(&str) -> String, status: &str, limit: ReadLimit) -> String {
+    let Dialect { items, key_hex, message_size, .. } = dialect;
+    let context = ["idempotency_key", "traceparent", "tracestate", "correlation_id"]
+        .map(|column| format!("substr({}, 1, {MAX_CONTEXT_BYTES})", bytes(column)));
+
+    // The concatenation keeps the planner from reading the whole index of that status.
+    format!(
+        "SELECT CAST(id AS BIGINT), {key_hex}, CASE WHEN {message_size} > {} THEN NULL ELSE coalesce({}, '') END, {}, \
+            CAST(attempts AS BIGINT) \
+         FROM hub_outgoing o WHERE id IN (SELECT CAST(value AS BIGINT) FROM {items}) AND status || '' = '{status}'",
+        limit.message_bytes,
+        bytes("message"),
+        context.join(", "),
+    )
+}
+
+fn to_row((id, key_hex, message, key, traceparent, tracestate, correlation_id, attempts): Columns) -> Row {
+    let text = |bytes: Bytes| String::from_utf8(bytes?).ok();
     Row {
-        context: MessageContext {
-            idempotency_key: Some(key.clone()),
-            traceparent,
-            tracestate,
-            correlation_id,
-        },
-        id: RowId { id, idempotency_key: key },
+        id: RowId { id, key_hex },
         message,
-        attempts: attempts.unsigned_abs(),
+        context: MessageContext {
+            idempotency_key: text(key),
+            traceparent: text(traceparent),
+            tracestate: text(tracestate),
+            correlation_id: text(correlation_id),
+        },
+        // One more must still fit into the column.
+        attempts: attempts.unwrap_or_default().clamp(0, i64::from(i32::MAX - 1)) as u32,
     }
 }

@@ -90,6 +90,10 @@ impl Connector {
         Self { accepts_loss: true, ..self.clone() }
     }
 
+    pub(crate) fn ignored_parameters(&self) -> Vec<String> {
+        self.state.lock().url.ignored_parameters().to_vec()
+    }
+
     /// Hosts and ports, for errors.
     pub(super) fn addresses(&self) -> String {
         self.state.lock().url.servers.iter().map(address).collect::<Vec<_>>().join(",")

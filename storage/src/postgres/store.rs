@@ -130,9 +130,9 @@ impl MessageStore for Store {
 
     async fn cancel(&self, id: MessageId, deadline: Instant) -> Result<CancelOutcome, StoreError> {
         Ok(match commands::cancel(&self.inner, id, deadline).await? {
-            CancelOutcome::Cancelled { may_have_arrived: false } => CancelOutcome::Cancelled {
-                may_have_arrived: self.may_lack_writes(id, deadline).await,
-            },
+            CancelOutcome::Cancelled { may_have_arrived: false } => {
+                CancelOutcome::Cancelled { may_have_arrived: self.may_lack_writes(id, deadline).await }
+            }
             outcome => outcome,
         })
     }

@@ -1,0 +1,39 @@
+//! Why a round fails.
+
+use hub_storage::outgoing;
+use message_hub_client::Error;
+use tokio::time::error::Elapsed;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RoundError {
+    #[error(transparent)]
+    Database(#[from] outgoing::Error),
+    #[error("the database does not respond")]
+    DatabaseTimeout(#[from] Elapsed),
+    #[error(
+        "row {0} is sent, but cannot be deleted: a transaction has locked it, or a trigger or a policy keeps it"
+    )]
+    Undeletable(i64),
+    #[error(transparent)]
+    Token(Error),
+    #[error("the relay needs a hub of version 0.4 or later")]
+    OldHub,
+    #[error("the hub's response does not match the request")]
+    Mismatch,
+    #[error(transparent)]
+    Hub(Error),
+}
+
+impl From<Error> for RoundError {
+    fn from(error: Error) -> Self {
+        match error.problem() {
+            // A proxy's response has no code.
+            Some(problem) if matches!(problem.status, 401 | 403) && !problem.code.is_empty() => {
+                Self::Token(error)
+            }
+            Some(problem) if problem.errors.iter().any(|field| field.pointer == "/contexts") => Self::OldHub,
+            None if matches!(error, Error::Token(_)) => Self::Token(error),
+            _ => Self::Hub(error),
+        }
+    }
+}

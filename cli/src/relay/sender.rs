@@ -1,0 +1,164 @@
+//! The requests that take the rows of a round to the hub, and the probes that find a node which responds.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use message_hub_client::{Call, Client, Error, Problem, source};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use url::Url;
+
+use super::batch::Batch;
+use super::error::RoundError;
+use crate::batch_policy::{BatchResponse, atomic_results, may_accept_smaller};
+
+const BATCH_PATH: &str = "/api/v1/messages/batch";
+/// A batch that has made progress ends after this time, so that its results are written before the lock expires.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many sagas are started at a time.
+const SAGA_CONCURRENCY: usize = 32;
+
+/// How often a node is probed while a round waits for it.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A probe stores nothing, so it gets only this part of `--timeout`.
+const PROBE_TIMEOUT_DIVISOR: u32 = 6;
+
+/// A client whose first node has responded.
+pub(super) struct Sender {
+    client: Client,
+    node: Url,
+}
+
+impl Sender {
+    /// Probes all nodes, and prefers the first that responds.
+    pub(super) async fn connect(client: &Client) -> Result<Self, RoundError> {
+        let probe = |node: &Url| {
+            let sender = Self { client: client.preferring(node), node: node.clone() };
+            async move { sender.probe().await.map(|()| sender) }
+        };
+        let mut probes: FuturesUnordered<_> = client.urls().iter().map(probe).collect();
+
+        let mut failure = Error::Unreachable { last: "no address given".to_owned(), tried: 0 };
+        while let Some(result) = probes.next().await {
+            match result {
+                Ok(sender) => return Ok(sender),
+                // One node's refusal says more than another's silence.
+                Err(_) if failure.problem().is_some() => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure.into())
+    }
+
+    /// Gives up if the node stops responding, so that another relay or another node gets the rows.
+    pub(super) async fn send_all(&self, batches: &mut [Batch]) -> Result<(), RoundError> {
+        tokio::select! {
+            result = self.send_batches(batches) => result,
+            error = self.unresponsive() => Err(error.into()),
+        }
+    }
+
+    async fn unresponsive(&self) -> Error {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if let Err(error @ (Error::Unknown { .. } | Error::Unreachable { .. })) = self.probe().await {
+                return error;
+            }
+        }
+    }
+
+    async fn probe(&self) -> Result<(), Error> {
+        let client =
+            self.client.only(self.node.clone()).within(self.client.timeout() / PROBE_TIMEOUT_DIVISOR);
+        client.send(Call::post(BATCH_PATH).json(r#"{"messages":[],"contexts":[]}"#)).await.map(drop)
+    }
+
+    async fn send_batches(&self, batches: &mut [Batch]) -> Result<(), RoundError> {
+        for batch in &mut *batches {
+            self.send(batch).await?;
+        }
+
+        // Sagas come last: they need the control group, and messages may pass without it.
+        let deadline = source::instant() + BATCH_TIMEOUT;
+        for batch in batches {
+            self.start_sagas(batch, deadline).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_sagas(&self, batch: &mut Batch, deadline: Instant) -> Result<(), RoundError> {
+        for rows in batch.sagas().chunks(SAGA_CONCURRENCY) {
+            let results = join_all(rows.iter().map(|(_, start)| start.send(&self.client))).await;
+
+            let mut failure = None;
+            for ((index, _), result) in rows.iter().zip(results) {
+                match result {
+                    Ok(()) => batch.record(&[*index], vec![None]),
+                    // This includes a 403: a token without the scope for sagas still sends messages. A 5xx is not the row's fault.
+                    Err(Error::Refused(problem)) if problem.status != 401 && problem.status < 500 => {
+                        batch.record(&[*index], vec![Some(*problem)])
+                    }
+                    Err(error) => failure = Some(error),
+                }
+            }
+
+            if let Some(error) = failure {
+                return Err(error.into());
+            }
+            if source::instant() > deadline {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, batch: &mut Batch) -> Result<(), RoundError> {
+        let deadline = source::instant() + BATCH_TIMEOUT;
+
+        while let Some(part) = batch.next_part() {
+            match self.client.send(Call::post(BATCH_PATH).json(batch.body(&part))).await {
+                Ok(response) => {
+                    batch.record(&part, parse_results(response.json::<BatchResponse>()?.results, part.len())?)
+                }
+                Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, part.len()) => {
+                    batch.record(&part, parse_results(results, part.len())?);
+                }
+                Err(Error::Refused(problem)) if part.len() > 1 && may_accept_smaller(&problem) => {
+                    batch.split(part)
+                }
+                Err(Error::Refused(problem)) if concerns_row(&problem) => {
+                    batch.record(&part, vec![Some(*problem)])
+                }
+                Err(error) => return Err(error.into()),
+            }
+
+            if source::instant() > deadline && batch.has_accepted() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a request with one row was refused for that row or its target, so that other rows may pass.
+fn concerns_row(problem: &Problem) -> bool {
+    let policies = problem.raw.as_ref().map(|body| &body["violated-policies"]);
+    let is_invalid = matches!(problem.status, 400 | 422)
+        && !problem.code.is_empty()
+        && problem.errors.iter().all(|field| field.pointer != "/contexts");
+
+    is_invalid || problem.status == 413 || policies == Some(&json!(["target"]))
+}
+
+fn parse_results(results: Vec<Value>, count: usize) -> Result<Vec<Option<Problem>>, RoundError> {
+    if results.len() != count {
+        return Err(RoundError::Mismatch);
+    }
+
+    let parse = |result: Value| match result.get("id") {
+        Some(_) => Ok(None),
+        None => serde_json::from_value(result).map(Some).map_err(|_| RoundError::Mismatch),
+    };
+    results.into_iter().map(parse).collect()
+}

@@ -1,0 +1,100 @@
+//! A relay's session with PostgreSQL. Settings and locks end with each transaction, so a pooler may share the session.
+
+use std::time::Instant;
+
+use serde_json::json;
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, Executor as _, FromRow, PgConnection, Row as _};
+
+use super::{Charset, Error};
+use crate::postgres::connector::Connector;
+use crate::postgres::setup::with_connection;
+
+/// The size of the table changes faster than its statistics, so only index scans are allowed. The idle timeout takes the lock from
+/// a relay that has frozen.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_hashjoin = off; \
+     SET LOCAL enable_mergejoin = off; SET LOCAL jit = off; SET LOCAL lock_timeout = '5s'; \
+     SET LOCAL statement_timeout = '30s'; SET LOCAL idle_in_transaction_session_timeout = '1min'";
+const LOCK: &str = "SELECT pg_try_advisory_xact_lock(hashtext('hub_outgoing'), 'hub_outgoing'::regclass::oid::int4); SAVEPOINT reads";
+
+const LOCK_ONE_ROW: &str = "SELECT 1 FROM hub_outgoing \
+     WHERE id IN (SELECT value::bigint FROM jsonb_array_elements($1::jsonb)) LIMIT 1 FOR KEY SHARE SKIP LOCKED";
+const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'; COMMIT";
+
+/// What the catalogue says about the table.
+#[derive(Debug)]
+pub(super) struct TableInfo {
+    pub(super) id: String,
+    pub(super) may_hide_rows: bool,
+}
+
+pub(super) struct PostgresSession {
+    connection: PgConnection,
+    pub(super) charset: Charset,
+}
+
+impl PostgresSession {
+    pub(super) async fn connect(connector: &Connector, deadline: Instant) -> Result<Self, Error> {
+        let connection = with_connection(connector, deadline, async |connection| Ok(connection)).await?;
+        Ok(Self { connection, charset: Charset::Unicode })
+    }
+
+    pub(super) async fn begin(&mut self) -> Result<(), Error> {
+        self.execute(BEGIN).await
+    }
+
+    pub(super) async fn begin_and_lock(&mut self) -> Result<bool, Error> {
+        Ok(self.connection.fetch_one(AssertSqlSafe(format!("{BEGIN}; {LOCK}"))).await?.try_get(0)?)
+    }
+
+    /// Refuses a role that could send a row but not delete it: once the hub has forgotten its key, it would arrive again.
+    pub(super) async fn inspect(&mut self) -> Result<TableInfo, Error> {
+        let row = self.connection.fetch_one(include_str!("inspect.sql")).await?;
+        self.charset = Charset::of_encoding(row.try_get("encoding")?);
+
+        if !row.try_get::<bool, _>("has_privileges")? {
+            return Err(Error::Privileges);
+        }
+        if !row.try_get::<bool, _>("has_policies")? {
+            return Err(Error::RowSecurity);
+        }
+        Ok(TableInfo { id: row.try_get("id")?, may_hide_rows: row.try_get("may_hide_rows")? })
+    }
+
+    /// With `synchronous_commit = off`, a commit is visible before it is durable. A later synchronous commit flushes it, but only
+    /// if that transaction has written to the WAL, as a row lock does. Returns whether it has flushed, and has the lock again.
+    pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<bool, Error> {
+        let locked: Vec<()> = self.fetch(LOCK_ONE_ROW.to_owned(), Some(&json!(ids).to_string())).await?;
+        self.execute(COMMIT_DURABLY).await?;
+
+        Ok(self.begin_and_lock().await? && !locked.is_empty())
+    }
+
+    /// Lets the transaction go on after a read has failed.
+    pub(super) async fn recover(&mut self) -> Result<(), Error> {
+        self.execute("ROLLBACK TO SAVEPOINT reads").await
+    }
+
+    pub(super) async fn end_reads(&mut self) -> Result<(), Error> {
+        self.execute("ROLLBACK TO SAVEPOINT reads; RELEASE SAVEPOINT reads").await
+    }
+
+    pub(super) async fn commit(&mut self) -> Result<(), Error> {
+        self.execute("COMMIT").await
+    }
+
+    pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>
+    where
+        T: for<'r> FromRow<'r, PgRow> + Send + Unpin,
+    {
+        // An unnamed statement needs no support from a pooler.
+        let query = sqlx::query_as(AssertSqlSafe(sql)).bind(parameter).persistent(false);
+        Ok(query.fetch_all(&mut self.connection).await?)
+    }
+
+    async fn execute(&mut self, script: &'static str) -> Result<(), Error> {
+        self.connection.execute(script).await?;
+        Ok(())
+    }
+}
