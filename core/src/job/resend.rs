@@ -7,72 +7,42 @@ use hub_types::resend::RESENT_FROM;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::Job;
-use crate::error::FieldError;
 use crate::id::MessageId;
-use crate::message::{Draft, Fingerprint, IdempotencyKey, Limits, MessageInput, NewMessage, Record};
+use crate::message::{Derivation, Fingerprint, IdempotencyKey, NewMessage, Record};
 use crate::time::Timestamp;
 
 /// The caller that the idempotency keys of these messages belong to.
 const CALLER: &str = "message-hub/jobs";
 
-/// The new message. It keeps priority, retries, ordering key, schedule, and the times that have not come yet. Its key makes the
-/// store accept it only once for each job. [`Draft::check`] explains `entry`.
+/// The new message, with this id, time and maximum age. Its key makes the store accept it only once for each job.
 ///
 /// # Errors
-/// The old message breaks a rule that did not exist when it was sent.
+/// The old metadata is not a JSON object.
 pub fn resend_message(
     job: &Job,
     old: &Record,
-    entry: (MessageId, Timestamp, Duration),
-) -> Result<NewMessage, Vec<FieldError>> {
+    (id, now, max_age): (MessageId, Timestamp, Duration),
+) -> Result<NewMessage, serde_json::Error> {
     let message = &old.message;
-    let unread = |error: serde_json::Error| vec![FieldError::invalid("/metadata", error.to_string())];
-    let mut metadata: BTreeMap<String, Box<RawValue>> = match &message.metadata {
-        Some(text) => serde_json::from_str(text).map_err(unread)?,
-        None => BTreeMap::new(),
-    };
-    metadata.insert(RESENT_FROM.to_owned(), to_raw_value(&message.id).map_err(unread)?);
-    let (_, now, _) = entry;
-    let if_ahead = |time: Option<Timestamp>| time.filter(|time| *time > now).map(|time| time.to_string());
-    // No `..` here: decide for each new field whether a resent message keeps it.
-    let input = MessageInput {
-        sender_service: Some(message.sender.to_string()),
-        target_service: Some(message.target.to_string()),
-        message_type: Some(message.message_type.to_string()),
-        content: Some(message.content.clone()),
-        metadata: Some(serde_json::to_string(&metadata).map_err(unread)?.into()),
-        priority: Some(message.priority.get().into()),
-        max_retries: message.max_retries.map(Into::into),
-        delay_seconds: None,
-        deliver_at: if_ahead(old.deliver_at),
-        ttl_seconds: None,
-        expires_at: if_ahead(message.expires_at),
-        idempotency_key: None,
-        transaction_id: None,
-        check: None,
-        check_after_seconds: None,
-        topic: None,
-        ordering_key: message.ordering_key.as_deref().map(str::to_owned),
-        keep_reply: message.keeps_reply().then_some(true),
-    };
-    // It was within the limits when it was sent.
-    let limits = Limits {
-        max_content_bytes: usize::MAX,
-        max_depth: usize::MAX,
-        max_metadata_bytes: usize::MAX,
-        max_metadata_entries: usize::MAX,
-        ..Limits::default()
-    };
-    let key = format!("{} {} {}", job.id, job.spec.started_at.as_millis(), message.id);
-    let idempotency = Some(IdempotencyKey {
-        caller: CALLER.to_owned(),
-        key,
-        fingerprint: Fingerprint(*message.id.0.as_bytes()),
-    });
+    let mut metadata: BTreeMap<String, Box<RawValue>> =
+        serde_json::from_str(message.metadata.as_deref().unwrap_or("{}"))?;
+    metadata.insert(RESENT_FROM.to_owned(), to_raw_value(&message.id)?);
 
-    let mut new = NewMessage { idempotency, ..Draft::from(input).check(&limits, entry, None)? };
-    new.inherit_from(message);
-    Ok(new)
+    let idempotency = IdempotencyKey {
+        caller: CALLER.to_owned(),
+        key: format!("{} {} {}", job.id, job.spec.started_at.as_millis(), message.id),
+        fingerprint: Fingerprint(*message.id.0.as_bytes()),
+    };
+    let deliver_at = old.deliver_at.filter(|time| *time > now);
+
+    Ok(NewMessage {
+        id,
+        metadata: Some(serde_json::to_string(&metadata)?.into()),
+        deliver_at,
+        too_old_at: deliver_at.unwrap_or(now).plus(max_age),
+        idempotency: Some(idempotency),
+        ..NewMessage::derive(message, Derivation::Resend, now, max_age)
+    })
 }
 
 #[cfg(test)]

@@ -119,27 +119,6 @@ impl NewMessage {
         }
     }
 
-    /// Takes over from the message that it sends again what a sender cannot set: the run of its schedule.
-    pub fn inherit_from(&mut self, original: &Message) {
-        if let Some(run) = original.schedule() {
-            self.extras_mut().schedule = Some(run.clone());
-        }
-    }
-
-    /// Makes it the correction of a dead letter, with the same strictness and the same publication.
-    pub fn replace(&mut self, dead: &Message) {
-        let extras = self.extras_mut();
-        extras.replaces = Some(dead.id);
-        if let Some(original) = &dead.extras {
-            extras.topic.clone_from(&original.topic);
-            extras.publication_id = original.publication_id;
-        }
-
-        if dead.is_strict() {
-            self.make_strict();
-        }
-    }
-
     /// The dead letter that it replaces.
     #[must_use]
     pub fn replaces(&self) -> Option<MessageId> {

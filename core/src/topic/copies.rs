@@ -10,7 +10,7 @@ use crate::access::Denial;
 use crate::control::State;
 use crate::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use crate::id::{MessageId, NodeId, ServiceName};
-use crate::message::{Attempt, Extras, HoldKind, Message, NewMessage, Record, derived_id, late_due_time};
+use crate::message::{Attempt, Derivation, HoldKind, Message, NewMessage, Record, derived_id};
 use crate::registry::Service;
 use crate::saga::TARGET_IS_TOPIC_ERROR;
 use crate::time::Timestamp;
@@ -28,8 +28,6 @@ pub struct Publication<'a> {
     state: &'a State,
     subscribers: Vec<&'a Service>,
     denials: Vec<Denial>,
-    correlation_id: Option<Arc<str>>,
-    extras: Arc<Extras>,
 }
 
 impl<'a> Publication<'a> {
@@ -50,27 +48,7 @@ impl<'a> Publication<'a> {
             .collect();
         subscribers.retain(|service| !state.access.withholds_copies(&service.name, &message.target));
 
-        let extras = Extras {
-            keep_reply: false,
-            topic: Some(message.target.clone()),
-            publication_id: Some(message.id),
-            saga: None,
-            strict: false,
-            replaces: None,
-            topic_as_of: None,
-            erased_at: None,
-            ended_saga: None,
-            backfill: false,
-            schedule: message.schedule().cloned(),
-        };
-        Self {
-            message,
-            state,
-            subscribers,
-            denials,
-            correlation_id: metadata.get("correlation_id").map(Arc::from),
-            extras: Arc::new(extras),
-        }
+        Self { message, state, subscribers, denials }
     }
 
     /// The subscribers that want it, but that the topic's rule does not allow.
@@ -87,10 +65,15 @@ impl<'a> Publication<'a> {
 
     /// The copies. Their ids are the same whenever they are made, and their age counts from `now`. `max_age` is that of the hub.
     pub fn copies(&self, now: Timestamp, max_age: Duration) -> impl Iterator<Item = NewMessage> {
+        let template = NewMessage::derive(self.message, Derivation::Copy, now, max_age);
+
         self.subscribers.iter().map(move |subscriber| {
             let is_held = self.message.ordering_key.is_some()
                 && self.state.holds_copies(&self.message.target, &subscriber.name);
-            NewMessage { hold: is_held.then_some(HoldKind::Backfill), ..self.copy(subscriber, now, max_age) }
+            NewMessage {
+                hold: is_held.then_some(HoldKind::Backfill),
+                ..self.address(template.clone(), subscriber, now)
+            }
         })
     }
 
@@ -110,50 +93,21 @@ impl<'a> Publication<'a> {
     ) -> Option<NewMessage> {
         let subscriber = self.subscribers.iter().find(|service| service.name == *subscriber)?;
 
-        let mut copy = self.copy(subscriber, now, max_age);
-        copy.extras_mut().backfill = true;
-        Some(copy)
+        Some(self.address(
+            NewMessage::derive(self.message, Derivation::Backfill, now, max_age),
+            subscriber,
+            now,
+        ))
     }
 
-    fn copy(&self, subscriber: &Service, now: Timestamp, max_age: Duration) -> NewMessage {
-        // No `..` here: decide for each new field whether a copy keeps it.
-        let Message {
-            id: _,
-            target: _,
-            extras: _,
-            sender,
-            message_type,
-            content,
-            metadata,
-            priority,
-            created_at,
-            expires_at,
-            max_retries,
-            traceparent,
-            ordering_key,
-        } = self.message.clone();
-        let max_age = subscriber.max_age().unwrap_or(max_age);
-        let mut copy = NewMessage {
-            id: copy_id(self.message.id, created_at, subscriber.name.as_str()),
-            sender,
-            target: subscriber.name.clone(),
-            message_type,
-            content,
-            metadata,
-            correlation_id: self.correlation_id.clone(),
-            priority,
-            created_at,
-            deliver_at: late_due_time(created_at, now),
-            expires_at,
-            too_old_at: now.plus(max_age),
-            max_retries,
-            traceparent,
-            idempotency: None,
-            hold: None,
-            ordering_key,
-            extras: Some(Arc::clone(&self.extras)),
-        };
+    /// Gives a copy what depends on its subscriber.
+    fn address(&self, mut copy: NewMessage, subscriber: &Service, now: Timestamp) -> NewMessage {
+        copy.id = copy_id(self.message.id, self.message.created_at, subscriber.name.as_str());
+        copy.target = subscriber.name.clone();
 
+        if let Some(max_age) = subscriber.max_age() {
+            copy.too_old_at = now.plus(max_age);
+        }
         if subscriber.is_strict() {
             copy.make_strict();
         }

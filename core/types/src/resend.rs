@@ -43,10 +43,10 @@ pub enum ResendError {
 }
 
 impl MessageView<'_> {
-    /// Whether the correction of this dead letter needs `?replaces`, to get its place in an ordering key or its schedule.
+    /// Whether the correction of this dead letter needs `?replaces`, to get its place in an ordering key, its schedule or its topic.
     #[must_use]
     pub const fn needs_replacement(&self) -> bool {
-        self.ordering_key.is_some() || self.schedule.is_some()
+        self.ordering_key.is_some() || self.schedule.is_some() || self.topic.is_some()
     }
 
     /// The request that sends this message again, as a new one. If the node has hidden the contents, the request has neither
@@ -73,10 +73,9 @@ impl MessageView<'_> {
             deliver_at,
             processed_at,
             error_message,
-            // A copy of a publication is sent again to its subscriber alone.
+            // A copy of a publication is sent again to its subscriber alone. Only the hub can set these: see `?resends`.
             topic: _,
             publication_id: _,
-            // Only the hub can set it: see `?resends`.
             schedule: _,
             // Whoever names a single message wants it delivered, even late.
             expires_at: _,

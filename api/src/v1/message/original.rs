@@ -3,6 +3,7 @@
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
+use hub_core::message::Derivation;
 use hub_core::message::{Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
 use hub_types::resend::ResendError;
@@ -74,7 +75,6 @@ impl OriginalMessage {
             let rejection = Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id);
             return reject_unless_repeat(admission, message, rejection).await;
         }
-        message.inherit_from(original);
 
         if let Self::Replaced(id) = self {
             hub.require_formats_for_call(Formats::V0_4).await?;
@@ -82,7 +82,9 @@ impl OriginalMessage {
                 let detail = "the original has expired, and its ordering key has gone on: a correction would arrive out of order";
                 return Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id));
             }
-            message.replace(original);
+            message.inherit_from(original, Derivation::Correction);
+        } else {
+            message.inherit_from(original, Derivation::Resend);
         }
         Ok(())
     }

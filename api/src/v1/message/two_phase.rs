@@ -117,7 +117,9 @@ async fn apply_decision(
         let status =
             if record.status == Status::Held { end_hold(hub, caller, id, end).await? } else { record.status };
         if is_applied(status) {
-            let may_have_arrived = status == Status::Cancelled && (hub.view.current().may_have_lost_writes(id) || hub.store.may_lack_writes(id, hub.deadline()).await);
+            let may_have_arrived = status == Status::Cancelled
+                && (hub.view.current().may_have_lost_writes(id)
+                    || hub.store.may_lack_writes(id, hub.deadline()).await);
             Ok(Json(HeldView { id, status, may_have_arrived }))
         } else {
             Err(conflict(id, status, description))

@@ -219,8 +219,8 @@ impl PageRunner<'_> {
         let max_age = max_age.unwrap_or_else(|| *ports.max_age.get());
         let mut new = match resend_message(self.job, &old, (ports.ids.message_id(now), now, max_age)) {
             Ok(new) => new,
-            Err(errors) => {
-                tracing::warn!(job = %self.job.id, message_id = %id, ?errors, "a job could not send a message again");
+            Err(error) => {
+                tracing::warn!(job = %self.job.id, message_id = %id, %error, "a job could not send a message again");
                 return Ok(ItemOutcome::Failed);
             }
         };
