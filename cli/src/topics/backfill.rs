@@ -102,6 +102,13 @@ pub(super) async fn report(
     if backfill.matched == Some(0) {
         output::note(&dead_letter_hint(name));
     }
+    if let Some(since) = subscription.history_since {
+        output::note(&format!(
+            "{} is subscribed, but may lack publications from before {since}",
+            name.service
+        ));
+        return Err(Failure::Reported(Exit::Partial));
+    }
     require_complete(&backfill)
 }
 

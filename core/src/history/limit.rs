@@ -59,11 +59,16 @@ impl HistoryLimit {
             Self::Bytes(bytes) => bytes,
         };
 
+        (!volumes.is_empty()).then(|| wanted.min(Self::capacity(volumes)))
+    }
+
+    /// The largest database with which a majority still accepts messages.
+    pub fn capacity(volumes: &[Option<Volume>]) -> u64 {
         // The median, so that other files on one node's disk do not cost all nodes their history.
         let mut capacities: Vec<u64> =
             volumes.iter().map(|volume| volume.and_then(Volume::capacity).unwrap_or(u64::MAX)).collect();
         capacities.sort_unstable();
-        Some(wanted.min(*capacities.get(capacities.len() / 2)?))
+        capacities.get(capacities.len() / 2).copied().unwrap_or(u64::MAX)
     }
 }
 

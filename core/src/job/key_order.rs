@@ -1,12 +1,15 @@
-//! The order in which a job sends messages with ordering keys: that in which they first joined their keys.
+//! The order in which a job sends messages with ordering keys: that in which they first joined their keys. A job that cancels takes
+//! them in reverse, so that the target gets the beginning of each key without a gap.
 //!
 //! Ids do not show it. They follow the clocks of the nodes, and a held message joins its key only at its release. But the two
 //! orders are similar. So the job remembers only the range of places in each span of ids, and reads the few spans again that can
 //! hold the next page.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use super::Action;
 use super::{JobCursor, JobSpec, ScanPage, scan};
 use crate::control::State;
 use crate::id::MessageId;
@@ -18,11 +21,24 @@ const SPAN_SIZE: u32 = 250;
 
 /// Messages from before version 0.4 may have no place. They come first, by the time of their acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct SortKey {
+struct KeyPosition {
     place: Option<i64>,
     /// The id of a subscriber's copy has only the millisecond of its publication.
     publication_or_id: MessageId,
     id: MessageId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum SortKey {
+    Ascending(KeyPosition),
+    Descending(Reverse<KeyPosition>),
+}
+
+impl SortKey {
+    const fn id(self) -> MessageId {
+        let (Self::Ascending(position) | Self::Descending(Reverse(position))) = self;
+        position.id
+    }
 }
 
 /// A part of the list, which is sorted by descending id.
@@ -54,7 +70,8 @@ impl KeyedList<'_> {
         cursor: JobCursor,
     ) -> Result<(Vec<(SortKey, Record)>, Option<JobCursor>), StoreError> {
         let page = scan(self.store, self.state, self.spec, cursor, SPAN_SIZE, (self.deadline)()).await?;
-        let positions = read_positions(self.store, &page.records, (self.deadline)()).await?;
+        let positions =
+            read_positions(self.store, self.spec.action, &page.records, (self.deadline)()).await?;
 
         let next = page.next.filter(|next| next.list == JobCursor::KEYED.list);
         Ok((positions.into_iter().zip(page.records).collect(), next))
@@ -67,7 +84,7 @@ impl KeyedList<'_> {
 
         while let Some(cursor) = next.filter(|cursor| cursor.after.is_none_or(|after| after > span.last_id)) {
             let (part, rest) = self.read(cursor).await?;
-            found.extend(part.into_iter().filter(|(position, _)| position.id >= span.last_id));
+            found.extend(part.into_iter().filter(|(position, _)| position.id() >= span.last_id));
             next = rest;
         }
         Ok(found)
@@ -76,7 +93,7 @@ impl KeyedList<'_> {
     /// `None` if the message is deleted. The job then goes on with all that is left.
     async fn position_of(&self, id: MessageId) -> Result<Option<SortKey>, StoreError> {
         let record = read_intact(self.store, id, (self.deadline)()).await?;
-        Ok(read_positions(self.store, record.as_slice(), (self.deadline)()).await?.pop())
+        Ok(read_positions(self.store, self.spec.action, record.as_slice(), (self.deadline)()).await?.pop())
     }
 }
 
@@ -102,7 +119,7 @@ impl KeyOrder {
             if let (Some(min), Some(max), Some(last)) =
                 (positions().min(), positions().max(), positions().next_back())
             {
-                spans.push(Span { start, last_id: last.id, min, max });
+                spans.push(Span { start, last_id: last.id(), min, max });
             }
             next = rest;
         }
@@ -140,8 +157,10 @@ impl KeyOrder {
         }
 
         let last = page.records.keys().next_back().filter(|_| page.first_dropped.is_some());
-        let next =
-            last.map_or(JobCursor::UNKEYED, |last| JobCursor { after: Some(last.id), ..JobCursor::KEYED });
+        // A job that cancels goes on with its passes over all states.
+        let next_list =
+            if list.spec.action == Action::Cancel { JobCursor::default() } else { JobCursor::UNKEYED };
+        let next = last.map_or(next_list, |last| JobCursor { after: Some(last.id()), ..JobCursor::KEYED });
         Ok(ScanPage {
             records: page.records.into_values().collect(),
             next: Some(next),
@@ -182,18 +201,23 @@ impl LowestRecords {
 
 async fn read_positions(
     store: &dyn MessageStore,
+    action: Action,
     records: &[Record],
     deadline: Instant,
 ) -> Result<Vec<SortKey>, StoreError> {
     let ids: Vec<_> = records.iter().map(|record| record.message.id).collect();
     let places = store.key_places(&ids, deadline).await?;
 
-    let position = |Record { message, .. }: &Record| SortKey {
+    let position = |Record { message, .. }: &Record| KeyPosition {
         place: places.get(&message.id).copied(),
         publication_or_id: message.publication().map_or(message.id, |(_, publication)| publication),
         id: message.id,
     };
-    Ok(records.iter().map(position).collect())
+    let sort_key = |position| match action {
+        Action::Cancel => SortKey::Descending(Reverse(position)),
+        _ => SortKey::Ascending(position),
+    };
+    Ok(records.iter().map(position).map(sort_key).collect())
 }
 
 /// Leaves out a damaged message, as lists do. The store reports it.

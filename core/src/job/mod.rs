@@ -11,6 +11,7 @@ mod backfill;
 mod erasure;
 mod exclusion;
 mod key_order;
+mod needed_history;
 mod outcome;
 mod record;
 mod resend;
@@ -20,6 +21,7 @@ mod table;
 
 pub use exclusion::Exclusion;
 pub use key_order::{KeyOrder, KeyedList};
+pub use needed_history::HistoryRange;
 pub use outcome::{ItemOutcome, prior_outcome};
 pub use record::{DeferredTargets, Job, JobCounts, JobCursor, JobItem, JobProgress, Status};
 pub use resend::resend_message;

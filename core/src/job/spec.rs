@@ -67,6 +67,15 @@ impl Action {
         matches!(self, Self::Replay | Self::Resend | Self::Backfill)
     }
 
+    /// Whether it takes the messages of an ordering key one by one, in a [`KeyOrder`](super::KeyOrder).
+    pub fn follows_key_order(self, formats: Formats) -> bool {
+        match self {
+            // An earlier leader would read the list from its beginning.
+            Self::Cancel => formats >= Formats::V0_5,
+            _ => self.fills_backlog() && formats >= Formats::V0_4,
+        }
+    }
+
     /// The states of messages that it can apply to. If the job names no state, it is for the first of them, as many as the number
     /// says.
     const fn statuses(self) -> (&'static [Status], usize) {
@@ -291,7 +300,7 @@ impl JobSpec {
     }
 
     /// The job takes no message that died or was accepted later.
-    fn latest_time(&self) -> Timestamp {
+    pub(super) fn latest_time(&self) -> Timestamp {
         let selector = &self.selector;
 
         if self.action == Action::Backfill {

@@ -93,6 +93,10 @@ pub struct StoreStatus {
     pub limit_bytes: Option<u64>,
     /// It has every message that has finished since then; `None` if it has no finished message.
     pub history_since: Option<Timestamp>,
+    /// Nothing that has finished later was deleted before its retention ended.
+    pub trimmed_until: Timestamp,
+    /// The size above which a majority would soon refuse messages.
+    pub capacity_bytes: u64,
     /// How long its disk lasts at the recent growth; `None` if that does not fill it.
     pub full_in: Option<Duration>,
     /// How long it remembers an idempotency key.

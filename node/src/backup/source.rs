@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hub_core::control::State;
 use hub_core::history::MIN_HISTORY;
+use hub_core::job::Action;
 use hub_core::port::{
     Backup, BackupError, BackupScope, Backups, Clock, Replicator as _, SnapshotReader, StoreError,
 };
@@ -151,12 +152,17 @@ impl Backups for BackupSource {
 
         // Whatever the control state refers to after this moment finishes after it, too.
         self.ports.control.read_barrier(deadline).await?;
-        let only = (scope == BackupScope::WithoutHistory).then(|| NeededHistory {
-            since: self.ports.clock.now().minus(MIN_HISTORY),
-            referenced: self.ports.state.borrow().referenced_messages(),
-        });
-
+        let since = self.ports.clock.now().minus(MIN_HISTORY);
+        let before = self.ports.state.borrow().clone();
         let control = self.ports.control.snapshot().await?.await.map_err(failed)?;
+        let after = self.ports.state.borrow().clone();
+
+        let only = (scope == BackupScope::WithoutHistory).then(|| NeededHistory {
+            since,
+            referenced: before.referenced_messages(),
+            // A backfill may have begun or ended around the snapshot.
+            backfills: [&before, &after].map(|state| state.jobs.needed_history(&[Action::Backfill])).concat(),
+        });
         let messages = self.copy_messages(only, deadline).await?;
         // Later than the control state, for the same reason.
         let database = self.position(deadline).await?;

@@ -74,6 +74,8 @@ impl StoreMonitor {
             used_bytes: usage.bytes,
             limit_bytes,
             history_since: usage.history_since,
+            trimmed_until: usage.trimmed_until,
+            capacity_bytes: HistoryLimit::capacity(&volumes),
             full_in: forecast
                 .time_to_grow(own.available_bytes.saturating_sub(usage.bytes))
                 .filter(|_| !is_bounded),

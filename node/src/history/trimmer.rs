@@ -1,11 +1,14 @@
 //! On the leader of the messages: deletes the oldest history while the store is above its limit, and puts the retention of keys
 //! into the log.
+//!
+//! What a running job reads is spared, so the store may stay above its limit. It goes only if the disk needs the room for new messages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::{Command, Formats, Reply, State};
+use hub_core::job::{Action, HistoryRange};
 use hub_core::log_throttle::LogThrottle;
 use hub_core::port::{Clock, Replicator, StoreError, StoreStatus};
 use hub_core::reloadable::Reloadable;
@@ -40,9 +43,13 @@ impl Worker for HistoryTrimmer {
         let throttle = LogThrottle::default();
         let mut cursor = HistoryCursor::default();
         let mut rewind_at = self.clock.instant();
+        let mut spared = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if self.clock.instant() >= rewind_at {
+            // While jobs need the same history, each return would only pass all of it again.
+            let needed = needed_by_jobs(&self.state.borrow());
+            if self.clock.instant() >= rewind_at && (needed.is_empty() || needed != spared) {
+                spared = needed;
                 (cursor, rewind_at) = (HistoryCursor::default(), self.clock.instant() + REWIND_INTERVAL);
             }
 
@@ -64,6 +71,7 @@ impl HistoryTrimmer {
     }
 
     async fn round(&self, cursor: &mut HistoryCursor) -> Result<(), StoreError> {
+        let mut spared_cursor = HistoryCursor::default();
         while self.is_in_charge() {
             let usage = self.store.usage().await?;
             let key_retention = self.settings.current().messages.key_retention;
@@ -72,19 +80,34 @@ impl HistoryTrimmer {
                 tracing::info!(?key_retention, "changed how long the cluster remembers idempotency keys");
             }
 
-            let limit = self.status.get().and_then(|status| status.limit_bytes);
-            let excess = limit.map_or(0, |limit| usage.bytes.saturating_sub(limit));
-            if excess == 0 || !self.trim_batch(cursor, excess).await? {
+            let Some(StoreStatus { limit_bytes: Some(limit), capacity_bytes, .. }) = *self.status.get()
+            else {
+                break;
+            };
+            let above = |bytes: u64| usage.bytes.saturating_sub(bytes);
+            let has_more = self.trim_batch(cursor, above(limit), needed_by_jobs).await?
+                || self.trim_batch(&mut spared_cursor, above(capacity_bytes), |_| Vec::new()).await?;
+            if !has_more {
                 break;
             }
-            tokio::time::sleep(BATCH_DELAY).await;
         }
         Ok(())
     }
 
     /// Returns whether there may be more to delete.
-    async fn trim_batch(&self, cursor: &mut HistoryCursor, excess: u64) -> Result<bool, StoreError> {
+    async fn trim_batch(
+        &self,
+        cursor: &mut HistoryCursor,
+        excess: u64,
+        spare: fn(&State) -> Vec<HistoryRange>,
+    ) -> Result<bool, StoreError> {
+        if excess == 0 {
+            return Ok(false);
+        }
+
         let mut batch = self.store.oldest_history(cursor, excess).await?;
+        let spared = spare(&self.state.borrow());
+        batch.messages.retain(|message| !message.is_in(&spared));
         if batch.messages.is_empty() {
             return Ok(batch.has_more);
         }
@@ -94,15 +117,20 @@ impl HistoryTrimmer {
         let barrier = self.control.read_barrier(self.deadline()).await;
         barrier.map_err(|error| StoreError::Unavailable { reason: error.to_string(), retryable: true })?;
         let state = self.state.borrow().clone();
-        let referenced = state.referenced_messages();
-        batch.messages.retain(|message| !referenced.contains(&message.id));
+        let (referenced, spared) = (state.referenced_messages(), spare(&state));
+        batch.messages.retain(|message| !referenced.contains(&message.id) && !message.is_in(&spared));
 
         let retention = self.settings.current().messages.retention;
         self.trimmed.inc_by(self.store.trim_history(&batch.messages, retention, self.deadline()).await?);
+        tokio::time::sleep(BATCH_DELAY).await;
         Ok(batch.has_more)
     }
 
     fn deadline(&self) -> Instant {
         self.clock.instant() + CALL_TIMEOUT
     }
+}
+
+fn needed_by_jobs(state: &State) -> Vec<HistoryRange> {
+    state.jobs.needed_history(&[Action::Backfill, Action::Resend])
 }

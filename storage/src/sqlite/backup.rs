@@ -11,6 +11,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use hub_core::id::MessageId;
+use hub_core::id::ServiceName;
+use hub_core::job::HistoryRange;
 use hub_core::port::{AppliedMark, SnapshotReader};
 use hub_core::time::Timestamp;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
@@ -18,6 +20,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 use super::bulk::{BulkStatement, bind_id};
 use super::error::DbError;
 use super::snapshot::{blocking, connect_immutable};
+use super::table::retention::{self, Retention};
 use super::{database, table};
 
 /// A growing copy is synced this often. Gigabytes that reach the disk at once would hold up the syncs of the Raft log.
@@ -40,6 +43,9 @@ const SELECT_NEEDED: &str = "
     INSERT OR IGNORE INTO needed SELECT m.seq FROM live.messages m INDEXED BY messages_final
         WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') AND m.processed_at >= ?";
 
+const SELECT_PUBLICATIONS: &str = "INSERT OR IGNORE INTO needed SELECT m.seq FROM live.messages m INDEXED BY messages_target \
+     WHERE m.target_service = ? AND m.id > unhex(printf('%012x', max(?, 0))) AND m.id < unhex(printf('%012x', ? + 1))";
+
 static SELECT_REFERENCED: LazyLock<BulkStatement> = LazyLock::new(|| {
     BulkStatement::in_list(
         DURING,
@@ -56,6 +62,8 @@ pub struct NeededHistory {
     pub since: Timestamp,
     /// Those that the control state refers to.
     pub referenced: HashSet<MessageId>,
+    /// The publications of running backfills, which go on after a restore.
+    pub backfills: Vec<HistoryRange>,
 }
 
 /// A copy, which is deleted when this is dropped.
@@ -166,9 +174,25 @@ async fn copy_needed(source: &Path, target: &Path, needed: NeededHistory) -> Res
         .await
         .map_err(DbError::sql(DURING))?;
     SELECT_REFERENCED.execute(&mut connection, &Vec::from_iter(needed.referenced), bind_id).await?;
+    for range in &needed.backfills {
+        sqlx::query(SELECT_PUBLICATIONS)
+            .bind(range.target.as_ref().map(ServiceName::as_str))
+            .bind(range.from.as_millis())
+            .bind(range.until.as_millis())
+            .execute(&mut connection)
+            .await
+            .map_err(DbError::sql(DURING))?;
+    }
 
     let script = copy_script(&mut connection).await?;
     sqlx::raw_sql(AssertSqlSafe(script)).execute(&mut connection).await.map_err(DbError::sql(DURING))?;
+
+    // The restored hub must know where its history begins.
+    sqlx::query("DETACH live").execute(&mut connection).await.map_err(DbError::sql(DURING))?;
+    if let Some(old) = retention::read(&mut connection).await? {
+        let trimmed_until = old.trimmed_until.max(needed.since);
+        retention::write(&mut connection, Retention { trimmed_until, ..old }).await?;
+    }
     connection.close().await.map_err(DbError::sql(DURING))
 }
 

@@ -111,7 +111,8 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
 
 /// Where the history begins, if that is later than `wanted`.
 pub(crate) fn exceeded_history(hub: &Hub, wanted: Timestamp) -> Option<Timestamp> {
-    let measured = hub.cluster.status().store.and_then(|store| store.history_since);
-    let since = measured.unwrap_or_else(|| hub.clock.now().minus(hub.options.get().retention));
+    // The oldest message does not show it: nothing may have been sent before, or all may be deleted.
+    let trimmed_until = hub.cluster.status().store.map_or(Timestamp::EPOCH, |store| store.trimmed_until);
+    let since = trimmed_until.max(hub.clock.now().minus(hub.options.get().retention));
     (wanted < since).then_some(since)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use hub_core::id::MessageId;
+use hub_core::job::HistoryRange;
 use hub_core::time::Timestamp;
 
 use super::Reader;
@@ -25,6 +26,7 @@ const SELECT_USAGE: &str = "SELECT (SELECT * FROM pragma_page_count) - (SELECT *
 static SELECT_OLDEST: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT m.seq AS seq, m.id AS id, m.created_at AS created_at, m.processed_at AS processed_at, m.extras AS extras, \
+         m.sender_service AS sender, m.target_service AS target, \
          {SIZE} + coalesce((SELECT sum(octet_length(a.response)) FROM attempts a WHERE a.id = m.id), 0) AS bytes \
          FROM messages m INDEXED BY messages_final WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') \
          AND (m.processed_at, m.seq) > (?1, ?2) AND m.processed_at <= ?3 AND m.id NOT IN (SELECT id FROM key_locks) \
@@ -39,6 +41,8 @@ pub struct Usage {
     pub bytes: u64,
     /// It has every message that has finished since then; `None` if it has no finished message.
     pub history_since: Option<Timestamp>,
+    /// Nothing that has finished later was deleted before its retention ended.
+    pub trimmed_until: Timestamp,
     /// How long it remembers an idempotency key.
     pub key_retention: Duration,
 }
@@ -68,6 +72,15 @@ pub struct FinishedMessage {
     pub(in crate::sqlite) time: Timestamp,
     pub(in crate::sqlite) needs_tombstone: bool,
     publication: Option<MessageId>,
+    sender: String,
+    target: String,
+}
+
+impl FinishedMessage {
+    /// Whether one of the ranges holds it.
+    pub fn is_in(&self, ranges: &[HistoryRange]) -> bool {
+        ranges.iter().any(|range| range.contains(self.id, &self.sender, &self.target))
+    }
 }
 
 impl Reader {
@@ -89,6 +102,7 @@ impl Reader {
             bytes: column::unsigned(&row, "pages")? * PAGE_SIZE,
             history_since: column::optional_time(&row, "oldest")?
                 .map(|oldest| oldest.max(retention.trimmed_until)),
+            trimmed_until: retention.trimmed_until,
             key_retention: retention.keys,
         })
     }
@@ -127,6 +141,9 @@ impl Reader {
                     time: cursor.finished_at.max(column::time(&row, "created_at")?),
                     needs_tombstone: extras.as_ref().is_some_and(|extras| extras.is_from_saga_or_schedule()),
                     publication: extras.and_then(|extras| extras.publication_id),
+                    // A damaged name must not stop the limit.
+                    sender: column::get(&row, "sender").unwrap_or_default(),
+                    target: column::get(&row, "target").unwrap_or_default(),
                 }),
                 Err(error) => self.damaged().report(id, &error),
             }

@@ -7,6 +7,7 @@ use hub_core::control::Formats;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
 use hub_core::history::{DEFAULT_KEY_RETENTION, MIN_HISTORY};
 use hub_core::id::{MessageId, NodeId};
+use hub_core::job::HistoryRange;
 use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
 use hub_core::origin::ScheduleOrigin;
 use hub_core::port::{AcceptMode, Accepted, Clock, ConsumerQueue, MessageStore, StateMachine, Take};
@@ -238,12 +239,21 @@ async fn a_backup_without_history_keeps_what_anything_needs() {
     node.store.set_key_retention(HOUR, node.deadline()).await.unwrap();
     let [publication, held, dead, late] = node.unfinished().await;
     let copy = node.deliver(node.copy(publication, "subscriber")).await;
+    let backfilled = node.deliver(node.message("orders")).await;
     let referenced = node.deliver(node.message("step")).await;
     let old = node.deliver(node.keyed()).await;
     node.clock.advance(MIN_HISTORY);
     let recent = node.deliver(node.message("recent")).await;
 
-    let needed = NeededHistory { since: node.clock.now(), referenced: [referenced].into() };
+    let backfill = HistoryRange {
+        target: "orders".parse().ok(),
+        sender: None,
+        ids: Vec::new(),
+        from: backfilled.time(),
+        until: backfilled.time(),
+    };
+    let needed =
+        NeededHistory { since: node.clock.now(), referenced: [referenced].into(), backfills: vec![backfill] };
     let backup = node.reader.copy(node.folder.path(), Some(needed)).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(&folder.path().join("db")).await.unwrap();
@@ -251,10 +261,11 @@ async fn a_backup_without_history_keeps_what_anything_needs() {
     super::close(machine).await;
 
     let restored = Node::open(folder, node.clock.clone()).await;
-    for id in [publication, held, dead, late, copy, referenced, recent] {
+    for id in [publication, held, dead, late, copy, referenced, backfilled, recent] {
         assert_eq!(restored.reader.record(id).await.unwrap(), node.reader.record(id).await.unwrap());
     }
     assert!(!restored.has(old).await);
+    assert_eq!(restored.store.usage().await.unwrap().trimmed_until, node.clock.now());
     assert_eq!(restored.accept(restored.keyed()).await.id, old);
     assert_eq!(restored.store.usage().await.unwrap().key_retention, HOUR);
 }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::{Command, Formats, JobCommand};
+use hub_core::control::{Command, JobCommand};
 use hub_core::id::{MessageId, RequestId};
 use hub_core::job::{Action, Job, JobCounts, JobCursor, JobId, JobProgress};
 use hub_core::message::{Filter, Record, Status};
@@ -231,8 +231,7 @@ impl<'a> JobRunner<'a> {
             cursor = found.next;
         }
 
-        let keeps_order =
-            has_keys && action.fills_backlog() && self.ports.state.borrow().formats >= Formats::V0_4;
+        let keeps_order = has_keys && action.follows_key_order(self.ports.state.borrow().formats);
         let start = match (keeps_order, has_dead_heads) {
             (false, _) if action == Action::Backfill => JobCursor::UNKEYED,
             (false, _) => JobCursor::default(),

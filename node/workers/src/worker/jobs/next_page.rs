@@ -88,12 +88,13 @@ impl<'a> PageReader<'a> {
         }
     }
 
-    /// Splits the job's current page into sequences that may run in parallel. Messages that join the same key share one.
+    /// Splits the job's current page into sequences that may run in parallel. Messages that join or leave the same key share one.
     pub(super) async fn sequences(&mut self, job: &Job) -> Result<Vec<Vec<JobItem>>, StoreError> {
+        let is_ordered = job.spec.action.fills_backlog() || job.spec.action == Action::Cancel;
         let mut sequences = Vec::new();
         let mut by_key: HashMap<TargetKey, Vec<JobItem>> = HashMap::new();
         for item in job.page.iter().copied() {
-            let key = if job.spec.action.fills_backlog() { self.key_of(item.id).await? } else { None };
+            let key = if is_ordered { self.key_of(item.id).await? } else { None };
             match key {
                 Some(key) => by_key.entry(key).or_default().push(item),
                 None => sequences.push(vec![item]),

@@ -49,7 +49,7 @@ fn numbers(messages: &[Message]) -> Vec<u32> {
 /// Runs a job until it ends or waits for room, and returns how many messages it has done.
 async fn run_job(embedded: &EmbeddedStore, action: Action, ids: &[MessageId], backlog: BacklogLimits) -> u64 {
     let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
-    control.apply(Command::FinishUpgrade(Formats::V0_4));
+    control.apply(Command::FinishUpgrade(Formats::V0_5));
     let selector =
         Selector { target: Some("ledger".parse().unwrap()), ids: ids.into(), ..Selector::default() };
     let spec = JobSpec {
@@ -195,4 +195,29 @@ async fn a_replay_keeps_the_order_although_ids_are_shuffled_across_many_reads() 
 
     assert_eq!(run_job(&embedded, Action::Replay, &[], BacklogLimits::NONE).await, 300);
     assert_eq!(numbers(&drain(&embedded, SettleOutcome::Delivered).await), Vec::from_iter(0..300));
+}
+
+#[tokio::test]
+async fn a_cancel_job_takes_the_copies_of_a_key_from_its_end() {
+    let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
+    let mut ids = Vec::new();
+    for number in 0..120 {
+        let copy = update(&embedded, number);
+        ids.push(
+            embedded.accept(NewMessage { id: copy_id(copy.id, copy.created_at, "ledger"), ..copy }).await,
+        );
+    }
+    assert!(!ids.is_sorted());
+
+    let (sender, cancelled) = std::sync::mpsc::channel();
+    embedded.log.set_faults(move |command| {
+        if let sqlite::Command::Cancel(id) = command {
+            sender.send(*id).unwrap();
+        }
+        None
+    });
+    run_job(&embedded, Action::Cancel, &[], BacklogLimits::NONE).await;
+
+    ids.reverse();
+    assert_eq!(Vec::from_iter(cancelled.try_iter()), ids);
 }
