@@ -86,7 +86,18 @@ impl Registration {
     /// The newest formats that a field needs, with its JSON pointer; `None` if the first formats hold all fields.
     #[must_use]
     pub fn required_formats(&self) -> Option<(Formats, &'static str)> {
+        const MAX_HEADER_VALUE_V0_4: usize = 1_024;
+        let has_long_value = |headers: &[(Arc<str>, Arc<str>)]| {
+            headers.iter().any(|(_, value)| value.len() > MAX_HEADER_VALUE_V0_4)
+        };
+
         let needs = [
+            (has_long_value(&self.delivery.headers), Formats::V0_5, "/delivery/headers"),
+            (
+                self.health_check.headers.as_deref().is_some_and(has_long_value),
+                Formats::V0_5,
+                "/health_check/headers",
+            ),
             (
                 self.delivery.max_concurrency > DeliverySettings::MAX_CONCURRENCY_V0_4,
                 Formats::V0_5,

@@ -23,7 +23,7 @@ pub const MAX_METADATA_BYTES: usize = 16 << 10;
 const MAX_METADATA_ENTRIES: usize = 64;
 const MAX_METADATA_DEPTH: usize = 128;
 const MAX_HEADERS: usize = 32;
-const MAX_HEADER_VALUE: usize = 1_024;
+const MAX_HEADER_VALUE: usize = 8_192;
 const MAX_MESSAGE_TYPES: usize = 100;
 const MAX_FILTER_NAMES: usize = 10;
 const MAX_FILTER_VALUES: usize = 100;
@@ -272,7 +272,7 @@ fn header_problem(name: &str, value: &str) -> Option<&'static str> {
     }
     let visible = value.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
     if value.len() > MAX_HEADER_VALUE || !visible || value.trim() != value {
-        return Some("must have a value of at most 1024 visible ASCII characters, no spaces at its ends");
+        return Some("must have a value of at most 8192 visible ASCII characters, no spaces at its ends");
     }
     None
 }

@@ -41,6 +41,8 @@ pub struct Options {
     pub max_connections: Reloadable<usize>,
     /// PEM file of certificate authorities that are trusted in addition to the public ones.
     pub ca_file: Option<PathBuf>,
+    /// For the targets that ask for one.
+    pub client_certificate: Option<hub_tls::Files>,
     /// Forward proxies; default none.
     pub proxies: Proxies,
     /// Opens the connections; default TCP.
@@ -54,6 +56,7 @@ impl Default for Options {
             idle_timeout_ms: 60_000,
             max_connections: 1_024.into(),
             ca_file: None,
+            client_certificate: None,
             proxies: Proxies::default(),
             dialer: Arc::new(TcpDialer),
         }
@@ -85,7 +88,14 @@ impl Options {
 
     fn tls(&self) -> Result<rustls::ClientConfig, BuildError> {
         let authorities = self.ca_file.as_ref().map(std::fs::read).transpose().map_err(BuildError::File)?;
-        Ok(hub_tls::trust(authorities.as_deref())?)
+        let mut config = hub_tls::trust(authorities.as_deref())?;
+
+        if let Some(files) = &self.client_certificate {
+            config.client_auth_cert_resolver = Arc::new(hub_tls::ClientCertificate::load(files.clone())?);
+            // A resumed session would go on with the certificate from before a renewal.
+            config.resumption = rustls::client::Resumption::disabled();
+        }
+        Ok(config)
     }
 }
 

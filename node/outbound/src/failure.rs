@@ -23,6 +23,9 @@ pub enum BuildError {
     /// The file holds no usable authorities.
     #[error("certificate authorities cannot be used")]
     Authorities(#[from] hub_tls::TrustError),
+    /// The files hold no certificate with its key.
+    #[error("client certificate cannot be used")]
+    ClientCertificate(#[from] hub_tls::FileError),
 }
 
 /// Why no connection was made.

@@ -46,7 +46,7 @@ enum Verifiers {
     Peers { as_client: Arc<dyn ClientCertVerifier>, as_server: Arc<AnyNameVerifier> },
 }
 
-fn incompatible(error: &Error) -> Cause {
+pub(super) fn incompatible(error: &Error) -> Cause {
     Cause::Incompatible(match error {
         Error::InconsistentKeys(_) => "the key does not belong to the certificate".to_owned(),
         error => error.to_string(),

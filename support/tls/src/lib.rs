@@ -1,6 +1,7 @@
 //! Encryption of the hub's own ports: certificates from files that may change at any time, and plain and encrypted
 //! connections on one port.
 
+mod client_certificate;
 mod configs;
 mod failure;
 mod files;
@@ -10,6 +11,7 @@ mod port;
 mod stream;
 mod trust;
 
+pub use client_certificate::ClientCertificate;
 pub use configs::PortKind;
 pub use failure::{certificate_hint, explain, is_silent_close};
 pub use files::{Cause, FileError, Files};

@@ -117,3 +117,43 @@ async fn it_says_what_is_wrong_with_a_certificate() {
     let other = TransportError::Certificate(CertificateFault::NameMismatch);
     assert_eq!(call_host(&trusted, &trusted.client(), "other.example").await, Err(other));
 }
+
+#[tokio::test]
+async fn a_target_that_demands_a_client_certificate_gets_the_one_that_the_files_hold_now() {
+    let server = SelfSigned::new(|_| {});
+    let folder = tempfile::tempdir().unwrap();
+    let [ca_file, certificate, key] = ["ca", "certificate", "key"].map(|name| folder.path().join(name));
+    std::fs::write(&ca_file, &server.pem).unwrap();
+
+    // Writes a new certificate, and returns a server that trusts no other.
+    let renew = || {
+        let issued = rcgen::generate_simple_self_signed(["hub".to_owned()]).unwrap();
+        std::fs::write(&certificate, issued.cert.pem()).unwrap();
+        std::fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
+
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(issued.cert.der().clone()).unwrap();
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let verifier =
+            rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_client_cert_verifier(verifier.build().unwrap())
+            .with_cert_resolver(server.config.cert_resolver.clone());
+        SelfSigned { pem: server.pem.clone(), config }
+    };
+    let first = renew();
+    let files = hub_tls::Files { certificate: certificate.clone(), key: key.clone(), authorities: None };
+    let options = Options { ca_file: Some(ca_file), client_certificate: Some(files), ..Options::default() };
+    let client = options.build(with_loopback(), Arc::new(FixedResolver(None))).unwrap();
+
+    assert!(call_host(&first, &server.client(), "127.0.0.1").await.is_err());
+    call_host(&first, &client, "127.0.0.1").await.unwrap();
+
+    let second = renew();
+    call_host(&second, &client, "127.0.0.1").await.unwrap();
+
+    std::fs::write(&key, "half written").unwrap();
+    call_host(&second, &client, "127.0.0.1").await.unwrap();
+}
