@@ -1,6 +1,7 @@
 //! `revocations`: revokes tokens, and lists and lifts revocations.
 
 use clap::Subcommand;
+use hub_core::time::Timestamp;
 use message_hub_client::{Call, RevocationInput, push_query};
 use serde_json::json;
 
@@ -8,6 +9,7 @@ use super::args::ClientArgs;
 use super::messages::PageArgs;
 use super::output::Column;
 use super::{Failure, arg_parsers, output, token};
+use crate::time_args;
 
 const BASE: &str = "/api/v1/revocations";
 
@@ -32,7 +34,13 @@ pub(super) struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Revoke one token, or all tokens of a subject that were issued until now.
-    Add(RevocationArgs),
+    Add {
+        #[command(flatten)]
+        revocation: RevocationArgs,
+        /// Only the subject's tokens issued until this time (RFC 3339), to repeat a revocation after a restore.
+        #[arg(long, value_name = "TIME", conflicts_with_all = ["token_id", "file"], value_parser = time_args::parse_timestamp)]
+        issued_until: Option<Timestamp>,
+    },
     /// List revocations.
     List(PageArgs),
     /// Make revoked tokens valid again.
@@ -85,7 +93,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut path = BASE.to_owned();
 
     match args.command {
-        Command::Add(RevocationArgs { tokens, reason }) => {
+        Command::Add { revocation: RevocationArgs { tokens, reason }, issued_until } => {
+            if let Some(time) = issued_until {
+                push_query(&mut path, "issued_until", &time.to_string());
+            }
             let input = tokens.input()?;
             let call = Call::post(path).json(json!(input).to_string()).reason(reason);
             output.item(&client.send(call).await?.body, FIELDS)

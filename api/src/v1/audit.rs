@@ -39,7 +39,7 @@ pub struct AuditView {
     /// When it happened.
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
-    /// Who: the subject of the token.
+    /// Who: the subject of the token. For a named issuer: `ISSUER#SUB`, and the person's address or name.
     #[schema(value_type = String)]
     pub actor: Arc<str>,
     /// The action.
@@ -48,7 +48,7 @@ pub struct AuditView {
     /// The affected service, message or node.
     #[schema(value_type = String, example = "inventory")]
     pub target: Arc<str>,
-    /// Why, in the operator's words.
+    /// Why, in the operator's words. For `access.rule`, `erasure.end`, `job.start` and `job.end`: the rule, the filter or the counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub reason: Option<Arc<str>>,

@@ -127,7 +127,7 @@ impl FromRequestParts<Arc<Hub>> for ChangeRequest {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, hub: &Arc<Hub>) -> Result<Self, Problem> {
-        let caller = Caller::authenticate(parts, hub)?;
+        let caller = Caller::authenticate(parts, hub).await?;
         let headers = parts.headers.clone();
         let method = parts.method.clone();
         let uri = parts.uri.clone();
@@ -146,7 +146,7 @@ fn decode_header(value: &HeaderValue) -> Cow<'_, str> {
 }
 
 /// The text without control characters, cut to the length that an audit record can hold; `None` if nothing is left.
-fn audit_text(text: &str) -> Option<Arc<str>> {
+pub(super) fn audit_text(text: &str) -> Option<Arc<str>> {
     let text: String = text.chars().filter(|char| !char.is_control()).collect();
     let text = text.trim();
     let fitting = text.get(..text.floor_char_boundary(MAX_AUDIT_TEXT_BYTES))?;
@@ -192,7 +192,7 @@ impl ChangeRequest {
 
     /// The caller as the audit log names it: 1 to 200 bytes, no control characters.
     pub(crate) fn actor(&self) -> Arc<str> {
-        audit_text(&self.caller.0.subject).unwrap_or_else(|| "unnamed".into())
+        audit_text(&self.caller.0.actor()).unwrap_or_else(|| "unnamed".into())
     }
 
     /// The reason, cut to the length that is stored with a change: as long as [`Self::actor`].
@@ -224,6 +224,12 @@ impl ChangeRequest {
         done
     }
 
+    /// Adds a record that has details of the change in the place of a reason.
+    pub(crate) async fn audit_details(&self, hub: &Hub, action: &str, target: impl Display, details: String) {
+        let record = self.audit_record(hub, action.into(), target.to_string().into());
+        write_audit_records(hub, vec![audit::Record { reason: Some(details.into()), ..record }]).await;
+    }
+
     pub(super) fn audit_record(&self, hub: &Hub, action: Arc<str>, target: Arc<str>) -> audit::Record {
         let now = hub.clock.now();
         let actor = self.actor();
@@ -246,7 +252,7 @@ impl ChangeRequest {
     pub(crate) fn log_change(&self) {
         tracing::info!(
             target: "hub_api::audit",
-            subject = self.caller.0.subject,
+            subject = self.caller.0.actor(),
             method = %self.method,
             path = self.path(),
             resource = self.resource.get().map(|name| &**name),

@@ -14,6 +14,7 @@ use hub_core::job::Exclusion;
 use hub_core::message::Status;
 use hub_core::port::Consistency;
 use hub_core::saga::{Refused, Sagas};
+use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -43,6 +44,10 @@ struct ErasureView {
     saga_id: Option<SagaId>,
     /// The messages that keep their content. Repeat the call once they have ended.
     skipped: Vec<SkippedMessageView>,
+    /// Set if the search for resends has stopped at this time. Later ones keep their content: erase them with a job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    resends_searched_to: Option<Timestamp>,
 }
 
 /// A message that is open, or a dead letter.
@@ -59,14 +64,19 @@ struct SkippedMessageView {
 impl From<ErasureReport> for ErasureView {
     fn from(report: ErasureReport) -> Self {
         let skipped = report.skipped.into_iter().map(|(id, status)| SkippedMessageView { id, status });
-        Self { erased: report.messages, saga_id: report.saga, skipped: skipped.collect() }
+        Self {
+            erased: report.messages,
+            saga_id: report.saga,
+            skipped: skipped.collect(),
+            resends_searched_to: report.resends_searched_to,
+        }
     }
 }
 
 /// Erase the content of a message
 ///
 /// Removes the content, the metadata and the target's responses of a message that has ended. The record stays, and cannot be sent
-/// again. A publication is erased with its copies, and the message of a saga with that whole saga. A repeat is safe.
+/// again. It is erased with its resends, a publication with its copies, and the message of a saga with that whole saga. A repeat is safe.
 #[utoipa::path(
     delete,
     path = "/api/v1/messages/{id}/content",
@@ -99,8 +109,7 @@ async fn erase_message(
     };
     let report = change.audited(&hub, "message.erase", id, work).await?;
 
-    change.log_change();
-    Ok(Json(report.into()))
+    Ok(conclude(&hub, &change, id.to_string(), report).await)
 }
 
 /// Erase the content of a saga
@@ -138,8 +147,19 @@ async fn erase_saga(
     };
     let report = change.audited(&hub, "saga.erase", id, work).await?;
 
+    Ok(conclude(&hub, &change, id.to_string(), report).await)
+}
+
+async fn conclude(
+    hub: &Hub,
+    change: &ChangeRequest,
+    target: String,
+    report: ErasureReport,
+) -> Json<ErasureView> {
+    let counts = format!("{} erased, {} skipped", report.messages.len(), report.skipped.len());
+    change.audit_details(hub, "erasure.end", target, counts).await;
     change.log_change();
-    Ok(Json(report.into()))
+    Json(report.into())
 }
 
 async fn authorize(hub: &Hub, change: &ChangeRequest, params: Params, body: Body) -> Result<(), Problem> {

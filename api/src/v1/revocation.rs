@@ -113,7 +113,11 @@ struct RevocationPage<'a> {
     path = "/api/v1/revocations",
     operation_id = "revokeTokens",
     tag = "access",
-    params(ReasonHeader, IdempotencyKeyHeader),
+    params(
+        ("issued_until" = Option<String>, Query, description = "With a subject: only its tokens issued until this time, and not until now. Use it to repeat a revocation after a restore. It never shortens an existing one.", format = DateTime),
+        ReasonHeader,
+        IdempotencyKeyHeader,
+    ),
     request_body = RevocationInput,
     responses(
         (status = 201, description = "Revoked.", body = RevocationView),
@@ -123,10 +127,14 @@ struct RevocationPage<'a> {
 async fn revoke(
     State(hub): State<Arc<Hub>>,
     change: ChangeRequest,
-    params: Params,
+    mut params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     change.caller.require(Scope::ClusterAdmin)?;
+    let until: Option<Timestamp> = params.parsed("issued_until", "a time as in 2026-11-23T08:55:00Z");
+    if until.is_some_and(|until| until > hub.clock.now()) {
+        params.invalid("`issued_until` is in the future");
+    }
     params.finish()?;
     reject_preconditions(&change.headers)?;
 
@@ -135,7 +143,12 @@ async fn revoke(
     let key = revocation_key(&input).map_err(|error| Problem::fields(vec![error]))?;
     hub.require_formats_for_call(Formats::V0_4).await?;
 
-    let issued_until = hub.clock.wall().as_millis().div_euclid(1_000);
+    let age = until.map_or(Duration::ZERO, |until| hub.clock.now().since(until));
+    let wanted = hub.clock.wall().minus(age).as_millis().div_euclid(1_000);
+    let state = hub.read_control(until.is_some(), hub.deadline()).await?;
+    let issued_until =
+        state.revocations.0.get(&key).map_or(wanted, |earlier| wanted.max(earlier.issued_until));
+
     let revocation =
         Revocation { key, issued_until, at: hub.clock.now(), by: change.actor(), reason: change.comment() };
     let command = Command::Access(AccessCommand::Revoke { revocation: revocation.clone() });

@@ -257,3 +257,24 @@ async fn a_filter_that_an_erasure_cannot_keep_is_refused_with_its_field() {
         assert_eq!(preview(&harness, action, filter).await.expect(422).pointers(), [pointer]);
     }
 }
+
+#[tokio::test]
+async fn an_erasure_takes_the_resends_of_a_message_and_names_those_that_are_open() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let send = async |resent_from: &Value, status: Status| {
+        let fields = json!({"target_service": "stock", "metadata": {"resent_from": resent_from}});
+        let id = harness.send("", fields).await.expect(202).json()["id"].clone();
+        harness.fakes.store.records.lock().get_mut(&id.as_str().unwrap().parse().unwrap()).unwrap().status =
+            status;
+        id
+    };
+    let original = send(&json!(""), Status::Delivered).await;
+    let resent = send(&original, Status::Delivered).await;
+    let open = send(&original, Status::Pending).await;
+    send(&json!("another"), Status::Delivered).await;
+
+    let path = format!("/api/v1/messages/{}/content", original.as_str().unwrap());
+    let report = harness.call(Call::delete(&path).admin()).await.expect(200).json();
+
+    assert_eq!(report, json!({"erased": [original, resent], "skipped": [{"id": open, "status": "pending"}]}));
+}

@@ -39,6 +39,7 @@ struct ErasureReport {
     erased: Vec<MessageId>,
     saga_id: Option<String>,
     skipped: Vec<SkippedMessage>,
+    resends_searched_to: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -74,7 +75,7 @@ pub(crate) async fn erase_one(
     reason: Option<String>,
 ) -> Result<(), Failure> {
     let response = client.send(Call::delete(format!("{path}/content")).reason(reason)).await?;
-    let ErasureReport { erased, saga_id, skipped } = response.json()?;
+    let ErasureReport { erased, saga_id, skipped, resends_searched_to } = response.json()?;
 
     if output.is_table() {
         let saga = saga_id.map(|id| format!("the saga {id} and ")).unwrap_or_default();
@@ -83,6 +84,11 @@ pub(crate) async fn erase_one(
         output.raw(&response.body)?;
     }
 
+    if let Some(time) = resends_searched_to {
+        output::note(&format!(
+            "the search for resends has stopped at {time}: if there are later ones, erase them by their ids, or with a filter"
+        ));
+    }
     for SkippedMessage { id, status } in &skipped {
         let cure = match status {
             Status::DeadLetter => "Replay or discard it, and repeat this command",

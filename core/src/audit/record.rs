@@ -7,6 +7,7 @@ use uuid::Uuid;
 use crate::breaker::{Initiator, Mode, Transition, TransitionReason};
 use crate::hash::StableHash;
 use crate::id::ServiceName;
+use crate::job::{Job, JobCounts};
 use crate::time::Timestamp;
 
 /// One change by an operator.
@@ -28,6 +29,31 @@ pub struct Record {
 }
 
 impl Record {
+    /// What a job is to do. Like its end, it has the same id wherever it is recorded.
+    pub fn from_job_start(job: &Job) -> Self {
+        let details = format!("{} with {}", job.spec.action.as_str(), job.spec.selector.describe());
+        Self::of_job(job, "job.start", job.spec.started_at, &details)
+    }
+
+    /// What a job has done; `None` while it runs.
+    pub fn from_job_end(job: &Job) -> Option<Self> {
+        let JobCounts { done, skipped, failed } = job.counts;
+        let (action, status) = (job.spec.action.as_str(), job.status().as_str());
+        let details = format!("{action} {status}: {done} done, {skipped} skipped, {failed} failed");
+        Some(Self::of_job(job, "job.end", job.ended_at?, &details))
+    }
+
+    fn of_job(job: &Job, action: &str, at: Timestamp, details: &str) -> Self {
+        Self {
+            id: id(at, StableHash::default().text(action).number(job.id.0).finish()),
+            at,
+            actor: Arc::clone(&job.spec.by),
+            action: action.into(),
+            target: job.id.to_string().into(),
+            reason: Some(details.into()),
+        }
+    }
+
     /// The record of a breaker's transition, if an operator made it. The same transition gives the same record on every node:
     /// epochs are never reused, even if the service name is.
     #[must_use]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
+use super::resends::add_resends;
 use crate::control::{ArchiveRow, Command, Reply, SagaCommand};
 use crate::id::{MessageId, RequestId, SagaId};
 use crate::message::{Filter, Record, Status};
@@ -26,6 +27,8 @@ pub struct ErasureReport {
     pub saga: Option<SagaId>,
     /// The messages that keep their content, because they have not ended.
     pub skipped: Vec<(MessageId, Status)>,
+    /// Set if resends from after this time may keep their content.
+    pub resends_searched_to: Option<Timestamp>,
 }
 
 /// Carries out erasures. Needs the formats of version 0.4.
@@ -45,7 +48,7 @@ pub struct Eraser<'a> {
 }
 
 impl Eraser<'_> {
-    /// Erases a message that has ended, with its copies or with all of its saga. The saga must have ended, too.
+    /// Erases a message that has ended, with its copies and resends, or with all of its saga. The saga must have ended, too.
     ///
     /// # Errors
     /// The store or the control group has failed. A part may be erased.
@@ -58,7 +61,8 @@ impl Eraser<'_> {
 
         let mut messages = vec![record.message.id];
         messages.extend(self.copies(record).await?);
-        self.erase_messages(messages).await
+        let resends_searched_to = add_resends(self.store, &record.message, &mut messages).await?;
+        Ok(ErasureReport { resends_searched_to, ..self.erase_messages(messages).await? })
     }
 
     /// Erases only these messages.

@@ -5,6 +5,7 @@
 
 mod content;
 mod eraser;
+mod resends;
 
 pub use content::ERASED_CONTENT;
 pub use eraser::{Eraser, ErasureReport};

@@ -9,8 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::Action;
-use super::{JobCursor, JobSpec, ScanPage, scan};
+use super::{Action, JobCursor, JobSpec, ScanPage, scan};
 use crate::control::State;
 use crate::id::MessageId;
 use crate::message::{MAX_PAGE_BYTES, Record};

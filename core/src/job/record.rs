@@ -11,7 +11,7 @@ use crate::message::Record;
 use crate::time::Timestamp;
 
 /// What an ended job shows instead of the target's reason in its filter.
-const FORGOTTEN_REASON: &str = "(not kept)";
+pub(super) const FORGOTTEN_REASON: &str = "(not kept)";
 
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

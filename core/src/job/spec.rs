@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::record::FORGOTTEN_REASON;
 use crate::breaker::is_valid_comment;
 use crate::control::Formats;
 use crate::delivery::{LEASE_EXPIRED_ERROR, TransportError, status_error_message};
@@ -322,6 +323,35 @@ impl JobSpec {
 }
 
 impl Selector {
+    /// Its conditions, for the audit log. No erasure reaches that, so it has none of a target's words, which may quote a content.
+    pub fn describe(&self) -> String {
+        fn text(value: Option<impl ToString>) -> Option<String> {
+            value.map(|value| value.to_string())
+        }
+        let hidden = |words: &Option<Arc<str>>| text(words.as_ref().map(|_| FORGOTTEN_REASON));
+        let ids: Vec<_> = self.ids.iter().map(ToString::to_string).collect();
+
+        let conditions = [
+            ("service", text(self.target.as_ref())),
+            ("subscriber", text(self.subscriber.as_ref())),
+            ("sender", text(self.sender.as_ref())),
+            ("message_type", text(self.message_type.as_ref())),
+            ("correlation_id", text(self.correlation_id.as_ref())),
+            ("status", text(self.status)),
+            ("reason", text(self.reason.as_ref())),
+            ("error", text(self.error.as_ref())),
+            ("error_contains", hidden(&self.error_contains)),
+            ("target_reason", hidden(&self.target_reason)),
+            ("http_status", text(self.http_status)),
+            ("after", text(self.after)),
+            ("before", text(self.before)),
+            ("ids", (!ids.is_empty()).then(|| ids.join(","))),
+        ];
+        let set: Vec<_> =
+            conditions.into_iter().filter_map(|(name, value)| Some(format!("{name}={:?}", value?))).collect();
+        if set.is_empty() { "no filter".to_owned() } else { set.join(" ") }
+    }
+
     /// Whether it names the exact cause of dead letters.
     #[must_use]
     pub const fn has_exact_cause(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hub_node_workers::control_port::GroupHandles;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Worker};
-use hub_node_workers::worker::breaker_audit::{self, BreakerAuditWriter};
+use hub_node_workers::worker::audit_writer::{self, AuditWriter};
 use hub_node_workers::worker::jobs::{self, JobScheduler};
 use hub_node_workers::worker::projector::{self, BreakerRows, Projection, Projector, TransactionRows};
 use hub_node_workers::worker::rescheduler::{self, RetryRescheduler};
@@ -21,7 +21,7 @@ const fn task(name: &'static str) -> TaskKind {
 /// Starts the audit writer, the rescheduler and the jobs. They only work while this node leads.
 pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandles, cache: &Cache) {
     let leadership = &handles.control.watch.view;
-    let audit_writer = BreakerAuditWriter::new(breaker_audit::Ports {
+    let audit_writer = AuditWriter::new(audit_writer::Ports {
         state: groups.state.clone(),
         leadership: leadership.clone(),
         log: Arc::clone(&groups.messages.audit),

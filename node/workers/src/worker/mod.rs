@@ -1,8 +1,8 @@
 //! The workers: the node's work besides answering requests.
 
+pub mod audit_writer;
 pub mod backlog_gauges;
 pub mod breaker;
-pub mod breaker_audit;
 pub mod breaker_state;
 pub mod consumers;
 mod dead_letter_log;

@@ -1,4 +1,4 @@
-//! The audit writer: on the node that leads `control`, it records operator actions on breakers.
+//! The audit writer: on the node that leads `control`, it records operator actions on breakers, and the start and the end of jobs.
 //!
 //! The replicated records say who changed a breaker, so nothing depends on the process that received the request: if it dies
 //! right after the change is in the log, the leader records it, and a new leader goes through all records once. The same
@@ -38,13 +38,13 @@ pub struct Ports {
 }
 
 /// Writes until cancelled.
-pub struct BreakerAuditWriter {
+pub struct AuditWriter {
     ports: Ports,
     /// The state up to which everything is recorded; `None` if this node did not lead.
     written: Option<State>,
 }
 
-impl BreakerAuditWriter {
+impl AuditWriter {
     /// Creates a audit writer that has written nothing yet.
     #[must_use]
     pub const fn new(ports: Ports) -> Self {
@@ -90,7 +90,7 @@ impl BreakerAuditWriter {
 }
 
 #[async_trait]
-impl Worker for BreakerAuditWriter {
+impl Worker for AuditWriter {
     /// Runs until `tokens.soft` is cancelled. The next leader writes the rest.
     async fn run(mut self, tokens: ShutdownTokens) {
         tokio::select! {
@@ -100,8 +100,26 @@ impl Worker for BreakerAuditWriter {
     }
 }
 
-/// Operator actions on breakers between two states; all of them if there is no earlier state.
+/// What has happened between two states; all that the state shows if there is no earlier one.
 fn new_records(before: Option<&State>, now: &State) -> Vec<audit::Record> {
+    let mut records = breaker_records(before, now);
+    if before.is_some_and(|before| before.jobs.all().ptr_eq(now.jobs.all())) {
+        return records;
+    }
+
+    for job in now.jobs.all().values() {
+        let old = before.and_then(|before| before.jobs.get(job.id));
+        if old.is_none() {
+            records.push(audit::Record::from_job_start(job));
+        }
+        if old.is_none_or(|old| old.ended_at.is_none()) {
+            records.extend(audit::Record::from_job_end(job));
+        }
+    }
+    records
+}
+
+fn breaker_records(before: Option<&State>, now: &State) -> Vec<audit::Record> {
     if before.is_some_and(|before| before.breakers.ptr_eq(&now.breakers)) {
         return Vec::new();
     }

@@ -4,6 +4,9 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::breaker::{Initiator, State as Standing, Transition, TransitionReason};
+use hub_core::control::{Command, Formats, JobCommand};
+use hub_core::id::NodeId;
+use hub_core::job::{Action, JobId, JobSpec, Selector};
 use hub_core::port::{Leadership, StoreError};
 use hub_core::time::Timestamp;
 use tokio::sync::mpsc;
@@ -12,6 +15,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::clock::HubClock;
+use crate::worker::fake_control::FakeControl;
 
 /// Keeps the written records, after a set number of refusals.
 struct FakeAuditLog {
@@ -59,7 +63,7 @@ impl Harness {
         let (state, view) = watch::channel(State::default());
         let log = Arc::new(FakeAuditLog { calls, refusals: refusals.into() });
         let clock = Arc::new(HubClock::paused());
-        let writer = BreakerAuditWriter::new(Ports { state: view, leadership: seen, log, clock });
+        let writer = AuditWriter::new(Ports { state: view, leadership: seen, log, clock });
         let soft = CancellationToken::new();
         let mut running = tokio::task::JoinSet::new();
         running.spawn(writer.run(ShutdownTokens { soft: soft.clone(), hard: CancellationToken::new() }));
@@ -131,4 +135,32 @@ fn moves_of_the_cluster_and_what_was_seen_are_left_out() {
     let stage_less = State::default();
     assert_eq!(new_records(None, &stage_less), []);
     assert_eq!(new_records(Some(&stage_less), &stage_less), []);
+}
+
+#[test]
+fn a_job_is_recorded_once_with_its_filter_and_its_counts() {
+    let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
+    control.apply(Command::FinishUpgrade(Formats::V0_4));
+    let selector = Selector { correlation_id: Some("customer-42".into()), ..Selector::default() };
+    let spec = JobSpec {
+        action: Action::Erase,
+        selector,
+        per_second: 1,
+        by: "ada".into(),
+        reason: None,
+        started_at: Timestamp::EPOCH,
+    };
+
+    control.apply(Command::Job(JobCommand::Begin(Box::new(spec))));
+    let running = control.state.borrow().clone();
+    control.apply(Command::Job(JobCommand::Stop { job: JobId(1), by: "bob".into(), at: Timestamp::EPOCH }));
+    let ended = control.state.borrow().clone();
+
+    let records = [new_records(None, &running), new_records(Some(&running), &ended)].concat();
+    let details: Vec<_> = records.iter().filter_map(|record| record.reason.as_deref()).collect();
+    assert_eq!(
+        details,
+        [r#"erase with correlation_id="customer-42""#, "erase stopped: 0 done, 0 skipped, 0 failed"]
+    );
+    assert_eq!(new_records(None, &ended), records, "a new leader writes the same records");
 }
