@@ -166,7 +166,7 @@ async fn health(State(hub): State<Arc<Hub>>) -> Json<HealthReport> {
 )]
 async fn metrics(State(hub): State<Arc<Hub>>, parts: Parts) -> Result<Response, Problem> {
     if !hub.options.get().open_metrics {
-        Caller::authenticate(&parts, &hub)?;
+        Caller::authenticate(&parts, &hub).await?.require_grant()?;
     }
     let encoder = TextEncoder::new();
     let mut text = Vec::new();

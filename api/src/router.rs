@@ -14,7 +14,7 @@ use axum::routing::get;
 use bytes::Bytes;
 use hub_core::error::code;
 
-use crate::extract::{Caller, fingerprint, read_body, read_priority_body};
+use crate::extract::{Caller, fingerprint, read_body};
 use crate::hub::Hub;
 use crate::middleware::{with_middleware, with_page_context};
 use crate::problem::Problem;
@@ -32,12 +32,14 @@ const FORM_SIZE_FACTOR: usize = 10;
 
 /// The allowance for the other fields of a form, in bytes.
 const FORM_OVERHEAD_BYTES: usize = 256 << 10;
+/// Holds the longest token.
+const SIGN_IN_FORM_BYTES: usize = 64 << 10;
 
 /// The router for the whole API.
 pub fn router(hub: Arc<Hub>) -> Router {
     let version = hub.options.get().version.clone();
     let served = Arc::new(LazyLock::new(move || OpenApiDocument::new(&version)));
-    let serve = |State(hub): State<Arc<Hub>>, parts: Parts| async move { served.respond(&hub, &parts) };
+    let serve = |State(hub): State<Arc<Hub>>, parts: Parts| async move { served.respond(&hub, &parts).await };
     let router = Router::from(v1::routes().merge(health::routes()))
         .route("/", get(home))
         .route("/openapi.json", get(serve))
@@ -75,12 +77,12 @@ async fn read_form(State(hub): State<Arc<Hub>>, request: Request, next: Next) ->
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.extend(parts.headers.get(CONTENT_LENGTH).cloned().map(|length| (CONTENT_LENGTH, length)));
-    let form = if Caller::authenticate(&parts, &hub).is_ok() {
+    let form = if Caller::authenticate(&parts, &hub).await.and_then(|caller| caller.require_grant()).is_ok() {
         let content = hub.options.get().limits.max_content_bytes;
         let limit = content.saturating_mul(FORM_SIZE_FACTOR).saturating_add(FORM_OVERHEAD_BYTES);
         read_body(&hub, &headers, body, limit, false).await?
     } else {
-        read_priority_body(&hub, &headers, body).await?
+        read_body(&hub, &headers, body, SIGN_IN_FORM_BYTES, true).await?
     };
     // The memory stays reserved until there is a response.
     let request = Request::from_parts(parts, Body::from(form.bytes.clone()));
@@ -122,9 +124,9 @@ impl OpenApiDocument {
         Self { text, etag }
     }
 
-    fn respond(&self, hub: &Hub, parts: &Parts) -> Result<Response, Problem> {
+    async fn respond(&self, hub: &Hub, parts: &Parts) -> Result<Response, Problem> {
         if !hub.options.get().open_docs {
-            Caller::authenticate(parts, hub)?;
+            Caller::authenticate(parts, hub).await?.require_grant()?;
         }
         let headers = [
             (CONTENT_TYPE, "application/json".to_owned()),

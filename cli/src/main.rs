@@ -54,6 +54,7 @@ mod topics;
 mod transactions;
 mod unregistered;
 mod watch;
+mod whoami;
 mod yaml;
 
 use std::ffi::OsString;
@@ -62,7 +63,6 @@ use std::process::ExitCode;
 use clap::builder::ValueParser;
 use clap::error::ContextKind;
 use clap::{Arg, CommandFactory as _, Parser, Subcommand};
-
 use exit::{Exit, Failure};
 use output::{Output, note};
 
@@ -136,6 +136,8 @@ enum Command {
     Certs(certs::Args),
     /// Create an access token.
     Token(token::Args),
+    /// Show who your token is, what it may do, and why.
+    Whoami(whoami::Args),
     /// Revoke tokens.
     Revocations(revocations::Args),
     /// Explain an error code: cause and cure.
@@ -190,6 +192,7 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(args) => serve::run(*args),
         Command::Dev(args) => block_on(dev::run(args)),
+        Command::Whoami(args) => block_on(whoami::run(args)),
         Command::Overview(args) => block_on(overview::run(args)),
         Command::Messages(args) => block_on(messages::run(args)),
         Command::Timeline(args) => block_on(timeline::run(args)),

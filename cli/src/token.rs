@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hub_core::access::Scope;
+use hub_core::access::{Scope, check_managed_pattern};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::parse;
 use hub_devtools::token::Claims;
-use hub_node::config::file_name;
+use hub_node::config::{self, ServeFlags, file_name};
 use secrecy::{ExposeSecret, SecretString};
 
 use super::arg_parsers::{self, Scopes};
@@ -26,8 +26,11 @@ pub(super) struct Args {
     #[arg(long, value_name = "NAME")]
     service: ServiceName,
     /// Its scopes; separated by commas, or repeated.
-    #[arg(long, required = true, value_name = "SCOPE", value_parser = Scopes::parse)]
+    #[arg(long, required_unless_present = "manages", value_name = "SCOPE", value_parser = Scopes::parse)]
     scope: Vec<Scopes>,
+    /// The services and topics that it manages, in which * stands for any characters; separated by commas, or repeated.
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', value_parser = parse_pattern)]
+    manages: Vec<String>,
     /// How long it is valid.
     #[arg(long, default_value = "1h", value_parser = time_args::parse_duration, value_name = "DURATION")]
     ttl: Duration,
@@ -37,12 +40,25 @@ pub(super) struct Args {
     /// The cluster's key itself; only from the environment, so that it shows in no list of processes.
     #[arg(long, env = "SECRET_KEY", hide = true, hide_env_values = true)]
     secret_key: Option<SecretString>,
-    /// `aud`, if the cluster asks for one.
+    /// `aud`, if the cluster asks for one [default: auth.audience in the settings of a node here]
     #[arg(long, value_name = "TEXT")]
     audience: Option<String>,
-    /// `iss`, if the cluster asks for one.
+    /// `iss`, if the cluster asks for one [default: auth.issuer, likewise]
     #[arg(long, value_name = "TEXT")]
     issuer: Option<String>,
+}
+
+fn parse_pattern(text: &str) -> Result<String, String> {
+    check_managed_pattern(text.trim()).map(|()| text.trim().to_owned())
+}
+
+/// What a node would read that is started here without flags.
+fn node_setting(path: &str) -> Option<String> {
+    let flags = ServeFlags {
+        config: std::env::var_os("MESSAGE_HUB_CONFIG").map(PathBuf::from),
+        ..ServeFlags::default()
+    };
+    config::unchecked_text(&flags.inputs(), path)
 }
 
 pub(super) fn run(args: Args) -> Result<(), Failure> {
@@ -64,8 +80,9 @@ pub(super) fn run(args: Args) -> Result<(), Failure> {
     };
     let scopes: Vec<Scope> = args.scope.into_iter().flat_map(|scopes| scopes.0).collect();
     let mut claims = Claims::new(&args.service, &scopes, args.ttl);
-    claims.aud = args.audience;
-    claims.iss = args.issuer;
+    claims.manages = args.manages;
+    claims.aud = args.audience.or_else(|| node_setting("auth.audience"));
+    claims.iss = args.issuer.or_else(|| node_setting("auth.issuer"));
     output::print(claims.sign(&key)?.expose_secret().as_bytes())
 }
 

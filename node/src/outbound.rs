@@ -13,6 +13,7 @@ use crate::open_files::ConnectionLimits;
 pub(crate) fn options(config: &Config) -> Options {
     Options {
         ca_file: config.delivery.ca_file.clone(),
+        client_certificate: config.delivery.client_certificate(),
         proxies: config.proxy.proxies(),
         ..Options::default()
     }

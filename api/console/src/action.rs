@@ -16,7 +16,6 @@ use crate::api::{ApiRequest, Problem};
 use crate::cookies::FormKey;
 use crate::page::{Page, form_problem_page, problem_page, render};
 use crate::pages::messages::path_segment;
-
 use crate::query::Params;
 use crate::request::PageRequest;
 use crate::state::{Console, HOME};
@@ -82,7 +81,7 @@ pub(crate) fn redirect_target(then: Option<&str>) -> &str {
     let own = |then: &&str| {
         then.strip_prefix(HOME).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
     };
-    then.filter(own).unwrap_or(HOME)
+    then.filter(own).filter(|then| !then.contains(char::is_control)).unwrap_or(HOME)
 }
 
 async fn call_api(request: &PageRequest, form: &Params) -> Result<serde_json::Value, Problem> {

@@ -22,6 +22,7 @@ mod random;
 mod request;
 
 mod sign_in;
+mod sso;
 mod state;
 mod stats;
 mod templates;
@@ -35,6 +36,7 @@ use axum::response::Redirect;
 use axum::routing::{get, post};
 
 use crate::page::handler;
+pub use crate::sso::{SSO_CALLBACK, SignInAttempt, SingleSignOn};
 use crate::state::Console;
 pub use crate::state::{HOME, Settings};
 
@@ -68,6 +70,8 @@ pub fn pages(api: Router, settings: Settings) -> Router {
         // People whose session had ended when they sent a form come back here after they sign in.
         .route("/ui/act", get(|| async { Redirect::to(HOME) }).post(action::submit))
         .route("/ui/sign-in", get(sign_in::form).post(sign_in::sign_in))
+        .route("/ui/sso/start", get(sso::start))
+        .route(SSO_CALLBACK, get(sso::callback))
         .route("/ui/sign-out", post(sign_in::sign_out))
         .route("/ui/assets/{name}", get(assets::serve))
         .route("/ui/{*rest}", get(page::not_found))

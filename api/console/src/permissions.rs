@@ -1,5 +1,6 @@
 //! What the person may do, and the pages that they may therefore open. `me` is the API's answer about the session.
 
+use hub_types::pattern::matches_pattern;
 use minijinja::Value;
 
 /// Shows only messages of the token's own service.
@@ -22,6 +23,16 @@ const PAGES: [(&str, &str, &str); 12] = [
     ("/audit", "Audit log", "cluster:admin breakers:admin messages:admin"),
 ];
 
+/// The pages that show a manager its own services and topics.
+const MANAGER_PAGES: [&str; 7] =
+    ["", "/messages", "/dead-letters", "/services", "/topics", "/breakers", "/access"];
+
+/// Whether the person manages this service or topic.
+pub(crate) fn manages(me: &Value, name: &str) -> bool {
+    let mut patterns = me.get_attr("manages").and_then(|patterns| patterns.try_iter()).into_iter().flatten();
+    patterns.any(|pattern| pattern.as_str().is_some_and(|pattern| matches_pattern(pattern, name)))
+}
+
 /// Whether the person has one of these space-separated scopes.
 pub(crate) fn has_scope(me: &Value, scopes: &str) -> bool {
     let Ok(own) = me.get_attr("scopes") else { return false };
@@ -32,10 +43,13 @@ pub(crate) fn has_scope(me: &Value, scopes: &str) -> bool {
 /// The paths and names of the pages that the person may open.
 pub(crate) fn menu(me: &Value) -> Vec<(&'static str, &'static str)> {
     let has_service = me.get_attr("service").is_ok_and(|service| service.is_true());
+    let is_manager = me.get_attr("manages").is_ok_and(|patterns| patterns.is_true());
     let opens = |scope: &str| (has_service || scope != READ_OWN) && has_scope(me, scope);
     PAGES
         .into_iter()
-        .filter(|(_, _, scopes)| scopes.split_whitespace().any(opens))
+        .filter(|(path, _, scopes)| {
+            scopes.split_whitespace().any(opens) || (is_manager && MANAGER_PAGES.contains(path))
+        })
         .map(|(path, name, _)| (path, name))
         .collect()
 }

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use axum::http::header::HOST;
+use axum::http::header::{AUTHORIZATION, HOST};
 use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue};
@@ -100,8 +100,10 @@ impl PageRequest {
         self.token().is_some()
     }
 
+    /// That of the session, or else the one that a sign-in proxy has added.
     fn token(&self) -> Option<&str> {
         cookies::value(&self.0.headers, self.0.console.settings.session_cookie)
+            .or_else(|| hub_types::browser::bearer_token(self.0.headers.get(AUTHORIZATION)?.to_str().ok()?))
     }
 
     /// Calls the API as the person who asks.

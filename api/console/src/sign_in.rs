@@ -28,7 +28,12 @@ pub(crate) async fn form(State(console): State<Arc<Console>>, parts: Parts) -> R
     page(&request, StatusCode::OK, context! { then, ended })
 }
 
-fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
+pub(crate) fn failure_page(request: &PageRequest, then: &str, problem: &Problem) -> Response {
+    page(request, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
+}
+
+pub(crate) fn page(request: &PageRequest, status: StatusCode, data: Value) -> Response {
+    let data = context! { sso_origin => request.console().sso_origin(), ..data };
     render(request, status, Value::UNDEFINED, Page::plain("sign_in.html", "Sign in", data))
 }
 
@@ -37,9 +42,7 @@ pub(crate) async fn sign_in(State(console): State<Arc<Console>>, parts: Parts, b
     let request = PageRequest::new(&console, &parts);
     let sent = Params::parse(&body);
     let then = sent.get("then").unwrap_or(HOME).to_owned();
-    let failed = |problem: &Problem| {
-        page(&request, problem.status, context! { then, problem => Value::from_serialize(&problem.body) })
-    };
+    let failed = |problem: &Problem| failure_page(&request, &then, problem);
     if !FormKey::matches(request.headers(), sent.get("form")) {
         let detail = "reload this page, and allow cookies for it";
         return failed(&Problem::new(StatusCode::FORBIDDEN, "The form is too old", detail));
@@ -81,6 +84,14 @@ async fn session(
     let mut headers = HeaderMap::new();
     headers.extend(request.headers().get(ORIGIN).cloned().map(|origin| (ORIGIN, origin)));
     headers.extend(token.map(|token| (AUTHORIZATION, token)));
+    session_cookies(request, method, headers).await
+}
+
+pub(crate) async fn session_cookies(
+    request: &PageRequest,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<HeaderMap, Problem> {
     let response = request.call(ApiRequest { method, path: SESSION, body: None, headers }).await?;
     Ok(response.headers.get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone())).collect())
 }

@@ -1,18 +1,24 @@
 //! What all pages share.
 
+use std::sync::Arc;
+
 use axum::Router;
 use minijinja::Environment;
+
+use crate::sso::SingleSignOn;
 
 /// Where the console is served.
 pub const HOME: &str = "/ui";
 
 /// What the console must know about its node.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Settings {
     /// This software's version.
     pub version: String,
     /// The name of the cookie that holds the token of a person who has signed in.
     pub session_cookie: &'static str,
+    /// `None` if calls need no token.
+    pub sso: Option<Arc<dyn SingleSignOn>>,
 }
 
 /// What all pages share.
@@ -23,4 +29,11 @@ pub(crate) struct Console {
     pub(crate) templates: Environment<'static>,
     /// The settings of the node.
     pub(crate) settings: Settings,
+}
+
+impl Console {
+    /// See [`SingleSignOn::origin`].
+    pub(crate) fn sso_origin(&self) -> Option<String> {
+        self.settings.sso.as_ref()?.origin()
+    }
 }

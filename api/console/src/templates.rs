@@ -102,9 +102,11 @@ fn command_line(state: &State<'_, '_>, command: &str) -> String {
     commands::command(&text(state, "origin"), command)
 }
 
-/// `may(scopes)`: whether the person has one of these space-separated scopes.
-fn may(state: &State<'_, '_>, scopes: &str) -> bool {
-    state.lookup("me").is_some_and(|me| permissions::has_scope(&me, scopes))
+/// `may(scopes, managed)`: whether the person has one of these space-separated scopes, or manages that service.
+fn may(state: &State<'_, '_>, scopes: &str, managed: Option<&str>) -> bool {
+    state.lookup("me").is_some_and(|me| {
+        permissions::has_scope(&me, scopes) || managed.is_some_and(|name| permissions::manages(&me, name))
+    })
 }
 
 /// `opens(path)`: whether the person may open this page, given by its path below the console's own.

@@ -27,7 +27,7 @@ fn api(path: &str, body: Value) -> Router {
 }
 
 fn respond(api: Router, request: Request<Body>) -> Response {
-    let settings = Settings { version: "1".to_owned(), session_cookie: "session" };
+    let settings = Settings { version: "1".to_owned(), session_cookie: "session", sso: None };
     pages(api, settings).oneshot(request).now_or_never().unwrap().unwrap()
 }
 

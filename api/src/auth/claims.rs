@@ -3,21 +3,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hub_core::access::{Principal, Scope};
+use hub_core::access::{Identity, Principal, Scope};
 use hub_core::id::ServiceName;
 use serde::Deserialize;
 use serde_json::Value;
 
 /// The longest subject, in characters.
 const MAX_SUBJECT_LEN: usize = 255;
+/// A person's name is cut after this many characters.
+const MAX_NAME_CHARS: usize = 80;
 
 /// The claims that mean the same everywhere. Times are seconds since the epoch, possibly with a fraction.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub(super) struct RegisteredClaims {
     pub(super) exp: Option<f64>,
     pub(super) nbf: Option<f64>,
     pub(super) aud: Option<OneOrMany>,
     pub(super) iss: Option<String>,
+}
+
+impl RegisteredClaims {
+    pub(super) fn is_for(&self, audience: &str) -> bool {
+        self.aud.as_ref().is_some_and(|aud| aud.contains(audience))
+    }
 }
 
 /// One audience or several.
@@ -83,14 +91,33 @@ impl ClaimNames {
 
     /// The scopes known here; a token may carry others for other services.
     fn scopes(&self, claims: &Value) -> BTreeSet<Scope> {
-        let found = self.scopes.iter().filter_map(|name| find_claim(claims, name));
-        let texts = found.flat_map(|claim| match claim {
-            Value::Array(items) => items.as_slice(),
-            single => std::slice::from_ref(single),
-        });
-        let words = texts.filter_map(Value::as_str).flat_map(str::split_whitespace);
+        let words = self.scopes.iter().flat_map(|name| texts(claims, name)).flat_map(str::split_whitespace);
         words.filter_map(|word| word.parse().ok()).collect()
     }
+}
+
+/// The caller of a named issuer; `None` if the claims do not say who it is.
+pub(super) fn identity(claims: &Value, issuer: &str, groups_claim: &str) -> Option<Identity> {
+    let text = |name: &str| claims.get(name)?.as_str().filter(|text| !text.is_empty());
+    let name = ["email", "preferred_username", "name"].into_iter().find_map(text);
+
+    let identity = Identity {
+        issuer: issuer.to_owned(),
+        subject: text("sub")?.to_owned(),
+        name: name.map(|name| name.chars().take(MAX_NAME_CHARS).collect()),
+        groups: texts(claims, groups_claim).map(str::to_owned).collect(),
+    };
+    (identity.qualified_subject().chars().count() <= MAX_SUBJECT_LEN).then_some(identity)
+}
+
+/// The texts of a claim that is one text, or a list.
+pub(super) fn texts<'a>(claims: &'a Value, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let items = match find_claim(claims, name) {
+        Some(Value::Array(items)) => items.as_slice(),
+        Some(single) => std::slice::from_ref(single),
+        None => &[],
+    };
+    items.iter().filter_map(Value::as_str)
 }
 
 /// The claim of this name, or the one that its dots lead to. Names may contain dots themselves: `https://example.com/roles`.

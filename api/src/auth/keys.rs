@@ -3,9 +3,11 @@
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::token::MIN_SECRET_BYTES;
+use super::{KeyRefresher, TokenError};
 
 /// Why keys were refused.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +45,16 @@ impl VerificationKey {
         self.algorithm == Algorithm::HS256
     }
 
-    fn new(kid: Option<String>, algorithm: Algorithm, decoding: DecodingKey) -> Self {
+    /// The claims of a token that this key has signed.
+    pub(super) fn decode<T: DeserializeOwned>(&self, token: &str) -> Result<T, TokenError> {
+        let decoded = jsonwebtoken::decode(token, &self.decoding, &self.validation);
+        decoded.map(|token| token.claims).map_err(|error| match error.kind() {
+            jsonwebtoken::errors::ErrorKind::InvalidSignature => TokenError::Signature,
+            _ => TokenError::Malformed,
+        })
+    }
+
+    pub(super) fn new(kid: Option<String>, algorithm: Algorithm, decoding: DecodingKey) -> Self {
         // The library checks the signature; time and audience are checked here, by our clock.
         let mut validation = Validation::new(algorithm);
         validation.required_spec_claims.clear();
@@ -59,6 +70,7 @@ impl VerificationKey {
 pub struct KeySet {
     keys: Vec<VerificationKey>,
     lacks_provider: bool,
+    refresher: Option<KeyRefresher>,
 }
 
 impl std::fmt::Debug for KeySet {
@@ -129,6 +141,21 @@ impl KeySet {
     #[must_use]
     pub fn without_provider(self) -> Self {
         Self { lacks_provider: true, ..self }
+    }
+
+    /// Says whom to ask if a token fits none of these keys.
+    #[must_use]
+    pub fn refreshed_by(self, refresher: KeyRefresher) -> Self {
+        Self { refresher: Some(refresher), ..self }
+    }
+
+    pub(super) const fn refresher(&self) -> Option<&KeyRefresher> {
+        self.refresher.as_ref()
+    }
+
+    /// Whether it has, or is to get, keys besides the cluster's own.
+    pub(super) fn has_provider(&self) -> bool {
+        self.lacks_provider || self.keys.iter().any(|key| !key.is_cluster_key())
     }
 
     /// Whether the keys of the identity provider could not be fetched yet.

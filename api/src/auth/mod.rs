@@ -1,19 +1,26 @@
 //! Authentication: bearer tokens (JWT), their keys, and the cache of verified tokens.
 
+mod cache;
 mod claims;
+mod error;
 mod keys;
+mod refresh;
+mod session;
 mod token;
+mod trust;
 mod verifier;
-
-pub use claims::ClaimNames;
-pub use keys::{KeyError, KeySet};
-pub use token::{Grant, MIN_SECRET_BYTES, issue};
-pub use verifier::{Requirements, TokenError, Verifier};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use claims::ClaimNames;
+pub use error::TokenError;
 use hub_core::access::{Principal, Scope};
+pub use keys::{KeyError, KeySet};
+pub use refresh::{KeyRefresher, RefreshRequest};
+pub use token::{Grant, MIN_SECRET_BYTES, issue};
+pub use trust::{NamedIssuer, Requirements};
+pub use verifier::Verifier;
 
 /// How callers are authenticated.
 #[derive(Clone, Debug)]

@@ -31,13 +31,13 @@ impl FromRequestParts<Arc<Hub>> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, hub: &Arc<Hub>) -> Result<Self, Problem> {
-        Self::authenticate(parts, hub)
+        Self::authenticate(parts, hub).await
     }
 }
 
 impl Caller {
     /// Reads and verifies the token.
-    pub(crate) fn authenticate(parts: &Parts, hub: &Hub) -> Result<Self, Problem> {
+    pub(crate) async fn authenticate(parts: &Parts, hub: &Hub) -> Result<Self, Problem> {
         let verifier = match &hub.access {
             Access::Open(everyone) => return Ok(Self(Arc::clone(everyone))),
             Access::Tokens(verifier) => verifier,
@@ -48,7 +48,7 @@ impl Caller {
             session_token(parts)
         };
         let token = token.ok_or_else(no_token)?;
-        let verified = verifier.verify(token, hub.clock.wall());
+        let verified = verifier.verify_with_fresh_keys(token, hub.clock.wall()).await;
         let mut principal = verified.map_err(|error| token_problem(error, token))?;
         if let Some(slot) = parts.extensions.get::<CallerSlot>() {
             slot.set(&principal);
@@ -67,15 +67,19 @@ impl Caller {
         Ok(Self(principal))
     }
 
-    /// Whether the token has neither expired nor been revoked since it was verified.
+    /// Whether the token has not expired, been revoked, or lost a grant since it was verified.
     pub(crate) fn is_still_valid(&self, hub: &Hub) -> bool {
         let expires_at = self.0.token.as_ref().and_then(|token| token.expires_at);
 
-        expires_at.is_none_or(|end| hub.clock.wall() < end)
+        let has_lost_grant =
+            matches!(&hub.access, Access::Tokens(verifier) if !verifier.still_grants(&self.0));
+
+        !has_lost_grant
+            && expires_at.is_none_or(|end| hub.clock.wall() < end)
             && !hub.view.with(|state| state.revocations.covers(&self.0))
     }
 
-    /// Completes when the token expires or is revoked. It polls: a subscription would wake each waiting call for every change of
+    /// Completes when the token is no longer valid. It polls: a subscription would wake each waiting call for every change of
     /// the state.
     pub(crate) async fn invalidated(&self, hub: &Hub) {
         while self.is_still_valid(hub) {
@@ -83,11 +87,26 @@ impl Caller {
         }
     }
 
+    /// Refuses a caller of a named issuer that no grant names. Any pod of a cluster, or any employee, can get such a token.
+    pub(crate) fn require_grant(&self) -> Result<(), Problem> {
+        let Some(identity) = self.0.identity.as_ref().filter(|_| self.0.grants.is_empty()) else {
+            return Ok(());
+        };
+
+        let detail = format!(
+            "the token is valid, but auth.grants has no grant of the issuer {} for the subject {:?} or one of its groups",
+            identity.issuer, identity.subject
+        );
+        Err(Problem::new(code::SCOPE, detail))
+    }
+
     /// Requires at least one of `scopes`.
     pub(crate) fn require_any(&self, scopes: &[Scope]) -> Result<(), Problem> {
         if scopes.iter().any(|scope| self.0.has_scope(*scope)) {
             return Ok(());
         }
+        self.require_grant()?;
+
         let names: Vec<&str> = scopes.iter().map(|scope| scope.as_str()).collect();
         let problem = Problem::new(code::SCOPE, format!("the token needs the scope {}", names.join(" or ")));
         // The first scope is the weakest one that is enough.
@@ -151,29 +170,33 @@ impl Caller {
         self.0.has_scope(Scope::MessagesAdmin) || self.0.has_scope(Scope::MessagesTrack)
     }
 
-    /// Whether the message exists for the caller: it sees all, or is its sender or target.
+    /// Whether the message exists for the caller: it sees all, is its sender or target, or manages that target.
     pub(crate) fn can_see(&self, message: &Message) -> bool {
-        self.can_see_all() || self.0.is_service(&message.sender) || self.is_target_of(message)
+        self.can_see_all()
+            || self.0.is_service(&message.sender)
+            || self.is_target_of(message)
+            || self.0.manages(&message.target)
     }
 
     /// A publication is for no service, even if it was accepted after its topic was deleted.
-    fn is_target_of(&self, message: &Message) -> bool {
+    pub(crate) fn is_target_of(&self, message: &Message) -> bool {
         self.0.is_target(&message.target, message.created_at) && message.topic_as_of().is_none()
     }
 
-    /// Whether the caller may see what the message says, too. Its target may only once it is released.
+    /// Whether the caller may see what the message says, too. Its target and its manager may only once it is released.
     pub(crate) fn can_read_content(&self, record: &Record) -> bool {
         let message = &record.message;
         let is_party =
             self.0.is_service(&message.sender) || (self.is_target_of(message) && !record.may_be_unreleased());
-        self.0.has_scope(Scope::MessagesAdmin) || (self.0.has_scope(Scope::MessagesRead) && is_party)
+        self.0.has_scope(Scope::MessagesAdmin)
+            || (self.0.has_scope(Scope::MessagesRead) && is_party)
+            || (self.0.manages(&message.target) && !record.may_be_unreleased())
     }
 }
 
 /// The token in `Authorization`.
 pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    hub_types::browser::bearer_token(headers.get(AUTHORIZATION)?.to_str().ok()?)
 }
 
 /// The problem for a caller that acts in the name of another service, which only the scope `beyond` allows.

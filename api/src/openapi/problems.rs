@@ -120,7 +120,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
     let (scopes, codes): (Option<&'static [Scope]>, &'static [&'static [Code]]) = match operation {
         "livez" | "health" => (None, &[]),
         "readyz" => (None, &[&[code::NOT_READY]]),
-        "metrics" => (None, &[ANY_TOKEN]),
+        "metrics" => (None, &[ANY_TOKEN, &[code::SCOPE]]),
         "sendMessage" => (
             Some(SENDERS),
             &[BODY, STORE_WRITE, SEND, TRANSACTION, JOIN, &[code::MESSAGE_CONFLICT, code::NO_MESSAGE]],

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use hub_core::access::{Grant, Principal};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use serde::Serialize;
@@ -27,8 +28,26 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 /// Who calls, and what they may do.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SessionView {
-    /// The token's subject.
+    /// The subject that owns the caller's idempotency keys, transactions and sagas.
     subject: String,
+    /// For a token of a named issuer: that name, `#` and the `sub`. A revocation takes it as a subject.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    identity: Option<String>,
+    /// The person's address or name, if that token has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    /// The groups in that token. A session has only those with a grant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    groups: Vec<String>,
+    /// The grants that its rights come from.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    grants: Vec<GrantView>,
+    /// Patterns of the services and topics that the caller manages.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    manages: Vec<String>,
     /// The service that the caller speaks for; absent if the subject names none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -40,6 +59,40 @@ pub(super) struct SessionView {
     scopes: Vec<&'static str>,
     /// Whether calls need a token. If they do not, everybody may do everything.
     needs_token: bool,
+}
+
+/// An entry of the setting `auth.grants`.
+#[derive(Debug, Serialize, ToSchema)]
+struct GrantView {
+    /// The name of the issuer.
+    issuer: String,
+    /// The `sub` that it is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
+    /// The group that it is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    /// The service that it lets the caller speak for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    service: Option<ServiceName>,
+    /// The scopes that it gives.
+    scopes: Vec<&'static str>,
+    /// What it lets the caller manage.
+    manages: Vec<String>,
+}
+
+impl From<Grant> for GrantView {
+    fn from(Grant { issuer, subject, group, service, scopes, manages }: Grant) -> Self {
+        Self {
+            issuer,
+            subject,
+            group,
+            service,
+            scopes: scopes.iter().map(|scope| scope.as_str()).collect(),
+            manages,
+        }
+    }
 }
 
 /// Show who calls
@@ -58,7 +111,14 @@ async fn who(
     params: Params,
 ) -> Result<Json<SessionView>, Problem> {
     params.finish()?;
+
+    let identity = caller.identity.as_ref();
     Ok(Json(SessionView {
+        identity: identity.map(|identity| identity.qualified_subject()),
+        name: identity.and_then(|identity| identity.name.clone()),
+        groups: identity.iter().flat_map(|identity| identity.groups.iter().cloned()).collect(),
+        grants: caller.grants.iter().cloned().map(GrantView::from).collect(),
+        manages: caller.manages.iter().cloned().collect(),
         subject: caller.subject.clone(),
         service: caller.service.clone(),
         token_id: caller.token.as_ref().and_then(|token| token.id.clone()),
@@ -82,19 +142,29 @@ async fn who(
 )]
 async fn sign_in(
     State(hub): State<Arc<Hub>>,
-    _caller: Caller,
+    Caller(caller): Caller,
     headers: HeaderMap,
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
     params.finish()?;
     reject_body(&hub, body).await?;
+
     let token = bearer_token(&headers);
+    let shortened =
+        token.filter(|token| token.len() > MAX_TOKEN_BYTES).and_then(|_| session_token(&hub, &caller));
+    let token = shortened.as_deref().or(token);
     if token.is_some_and(|token| token.len() > MAX_TOKEN_BYTES) {
         let detail = format!("browsers keep no cookie for a token of more than {MAX_TOKEN_BYTES} bytes");
         return Err(Problem::new(code::TOO_LARGE, detail));
     }
     Ok(cookie_response(token.and_then(|token| session_cookie(&headers, Some(token)))))
+}
+
+/// A short token that ends with the caller's own.
+fn session_token(hub: &Hub, caller: &Principal) -> Option<String> {
+    let Access::Tokens(verifier) = &hub.access else { return None };
+    verifier.issue_session(caller, caller.token.as_ref()?.expires_at?)
 }
 
 /// Sign out

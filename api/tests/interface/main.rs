@@ -32,6 +32,7 @@ mod fakes;
 mod harness;
 mod held_messages;
 mod hidden_headers;
+mod issuers;
 mod jobs;
 mod messages;
 mod middleware;

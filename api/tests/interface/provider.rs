@@ -5,7 +5,7 @@ use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{KeyPair, RSA_PKCS1_SHA256, RSA_PSS_SHA256, RsaEncoding, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hub_api::auth::KeySet;
+use hub_api::auth::{KeyRefresher, KeySet};
 use hub_core::error::code;
 use serde_json::{Value, json};
 
@@ -16,13 +16,13 @@ const MESSAGES: &str = "/api/v1/messages";
 const NOW_S: i64 = NOW_MS / 1_000;
 
 /// A key of the provider.
-struct Key {
+pub struct Key {
     kid: &'static str,
     pair: RsaKeyPair,
 }
 
 impl Key {
-    fn new(kid: &'static str) -> Self {
+    pub fn new(kid: &'static str) -> Self {
         Self { kid, pair: RsaKeyPair::generate(KeySize::Rsa2048).unwrap() }
     }
 
@@ -43,7 +43,11 @@ impl Key {
         format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 
-    fn token(&self, claims: &Value) -> String {
+    pub fn key_set(&self) -> KeySet {
+        KeySet::default().with_jwks(&self.jwk().to_string()).unwrap()
+    }
+
+    pub fn token(&self, claims: &Value) -> String {
         self.signed(&json!({"alg": "RS256", "typ": "JWT", "kid": self.kid}), claims, &RSA_PKCS1_SHA256)
     }
 }
@@ -139,7 +143,6 @@ async fn a_token_is_not_refused_because_the_hub_lacks_the_keys() {
         (response.code(), response.header("retry-after")),
         (code::NO_PROVIDER_KEYS.to_string(), Some("5"))
     );
-    assert!(harness.verifier.take_key_miss(), "the keys are asked for");
     harness.call(Call::post("/api/v1/session").token(&key.token(&claims()))).await.expect(503);
     harness.verifier.set_keys(KeySet::default().with_jwks(&set(&[&key]).to_string()).unwrap());
     harness.call(Call::get(MESSAGES).token(&key.token(&claims()))).await.expect(200);
@@ -147,18 +150,36 @@ async fn a_token_is_not_refused_because_the_hub_lacks_the_keys() {
 }
 
 #[tokio::test]
-async fn a_new_key_under_an_old_name_is_asked_for() {
+async fn the_first_token_with_a_new_key_waits_for_it_even_under_an_old_name() {
     let old = Key::new("one");
-    let new = Key::new("one");
-    let harness = Harness::with_provider(&set(&[&old]), "hub");
+    let harness = Harness::new();
+    let (refresher, mut requests) = KeyRefresher::channel();
     let ask = async |token: &str| harness.call(Call::get(MESSAGES).token(token)).await.status.as_u16();
-    assert_eq!((ask(&old.token(&claims())).await, harness.verifier.take_key_miss()), (200, false));
-    assert_eq!((ask(&new.token(&claims())).await, harness.verifier.take_key_miss()), (401, true));
-    assert!(!harness.verifier.take_key_miss(), "once");
-    // A new key of the provider could not make a token valid that has expired, or one that the cluster signed itself.
-    assert_eq!(ask(&old.token(&claim("exp", json!(NOW_S - 60)))).await, 401);
-    assert_eq!(ask(&crate::harness::admin()).await, 401);
-    assert!(!harness.verifier.take_key_miss());
+
+    for new in [Key::new("one"), Key::new("two")] {
+        harness.verifier.set_keys(old.key_set().refreshed_by(refresher.clone()));
+        // No new key could make a token valid that has expired, or one that the cluster has signed itself.
+        assert_eq!(ask(&old.token(&claim("exp", json!(NOW_S - 60)))).await, 401);
+        assert_eq!(ask(&crate::harness::admin()).await, 401);
+        assert!(requests.is_empty());
+
+        let provider = async {
+            let request = requests.recv().await.unwrap();
+            harness.verifier.set_keys(new.key_set());
+            request.send(()).unwrap();
+        };
+        let token = new.token(&claims());
+        assert_eq!(tokio::join!(ask(&token), provider).0, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_token_with_an_unknown_key_may_be_repeated_while_the_provider_is_down() {
+    let harness = Harness::new();
+    let (refresher, _) = KeyRefresher::channel();
+    harness.verifier.set_keys(Key::new("one").key_set().refreshed_by(refresher));
+
+    harness.call(Call::get(MESSAGES).token(&Key::new("two").token(&claims()))).await.expect(503);
 }
 
 #[tokio::test]
@@ -172,7 +193,6 @@ async fn a_token_without_a_kid_is_tried_with_each_key() {
         let token = key.signed(&header, &claims(), &RSA_PKCS1_SHA256);
         harness.call(Call::get(MESSAGES).token(&token)).await.expect(status);
     }
-    assert!(harness.verifier.take_key_miss());
 }
 
 #[tokio::test]

@@ -28,6 +28,9 @@ pub struct Claims {
     /// The issuer, if the cluster requires one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub iss: Option<String>,
+    /// Patterns of the services and topics that its holder manages.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub manages: Vec<String>,
 }
 
 /// Each signed token gets an id of its own, by which it can be revoked.
@@ -72,6 +75,7 @@ impl Claims {
             exp: now.saturating_add(ttl.as_secs()),
             aud: None,
             iss: None,
+            manages: Vec::new(),
         }
     }
 
@@ -94,8 +98,9 @@ impl Claims {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use jsonwebtoken::{DecodingKey, Validation};
+
+    use super::*;
 
     #[test]
     fn tokens_can_be_checked() {

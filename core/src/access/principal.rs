@@ -2,7 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
+use std::sync::Arc;
 
+use hub_types::pattern::matches_pattern;
+use serde::{Deserialize, Deserializer};
+
+use super::{Grant, Identity};
 use crate::id::ServiceName;
 use crate::time::Timestamp;
 
@@ -85,6 +90,18 @@ impl FromStr for Scope {
     }
 }
 
+impl<'de> Deserialize<'de> for Scope {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let word = String::deserialize(deserializer)?;
+        word.parse().map_err(|error| {
+            serde::de::Error::custom(format!(
+                "{word:?} {error}; there are {}",
+                Self::ALL.map(Self::as_str).join(", ")
+            ))
+        })
+    }
+}
+
 /// What tells a token from others of the same subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenInfo {
@@ -101,7 +118,7 @@ pub struct TokenInfo {
 /// A verified caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
-    /// The token's subject, verbatim.
+    /// The token's subject, verbatim. For a named issuer, see [`Identity::into_principal`].
     pub subject: String,
     /// The service that the subject names; `None` if the subject is not a valid service name.
     pub service: Option<ServiceName>,
@@ -109,6 +126,12 @@ pub struct Principal {
     pub no_service_reason: Option<String>,
     /// The token's scopes.
     pub scopes: BTreeSet<Scope>,
+    /// Patterns of the services and topics that it manages.
+    pub manages: BTreeSet<String>,
+    /// Set if its token is from a named issuer.
+    pub identity: Option<Arc<Identity>>,
+    /// Where the rights of such a token come from.
+    pub grants: Vec<Grant>,
     /// Its token; `None` if calls need none.
     pub token: Option<TokenInfo>,
     /// Set if a topic has or had the name of its service: see [`State::publications_until`](crate::control::State::publications_until).
@@ -120,6 +143,22 @@ impl Principal {
     #[must_use]
     pub fn has_scope(&self, scope: Scope) -> bool {
         self.scopes.contains(&scope)
+    }
+
+    /// Whether the caller manages this service or topic.
+    pub fn manages(&self, name: &ServiceName) -> bool {
+        self.manages.iter().any(|pattern| matches_pattern(pattern, name.as_str()))
+    }
+
+    /// Who the audit log names: the person or the workload, even if a grant lets it speak for a service.
+    pub fn actor(&self) -> String {
+        match self.identity.as_deref() {
+            Some(identity @ Identity { name: Some(name), .. }) => {
+                format!("{} ({name})", identity.qualified_subject())
+            }
+            Some(identity) => identity.qualified_subject(),
+            None => self.subject.clone(),
+        }
     }
 
     /// Whether the caller is this service.

@@ -81,6 +81,7 @@ impl Revocations {
 
         is_older(&caller.subject)
             || service.is_some_and(is_older)
+            || caller.identity.as_ref().is_some_and(|identity| is_older(&identity.qualified_subject()))
             || token
                 .id
                 .as_deref()

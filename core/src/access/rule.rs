@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hub_types::pattern::matches_pattern;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,6 @@ use crate::id::ServiceName;
 use crate::message::Template;
 use crate::registry::is_short_text;
 use crate::stats::Recorder;
-use crate::topic::matches_pattern;
 
 /// Most patterns in one rule, of services and of types together.
 const MAX_PATTERNS: usize = 1_000;
@@ -47,6 +47,14 @@ impl AccessRules {
     #[must_use]
     pub fn limits_senders(&self, target: &ServiceName) -> bool {
         self.0.get(target).is_some_and(|rule| rule.mode == AccessMode::Enforce && rule.senders.is_some())
+    }
+
+    /// Whether an enforced rule lets this service, or a caller that is none, send no type at all to the target.
+    #[must_use]
+    pub fn shuts_out(&self, service: Option<&ServiceName>, target: &ServiceName) -> bool {
+        let mut allowed = self.0.get(target).into_iter().flat_map(|rule| rule.senders.iter().flatten());
+        let name = service.map_or("", ServiceName::as_str);
+        self.limits_senders(target) && !allowed.any(|sender| matches_pattern(&sender.service, name))
     }
 
     /// `None` if the message of a schedule may be sent.
@@ -142,7 +150,7 @@ pub fn check_rule(rule: &AccessRule, is_service: bool) -> Vec<FieldError> {
 }
 
 /// Whether any service could match.
-fn is_name_pattern(pattern: &str) -> bool {
+pub(super) fn is_name_pattern(pattern: &str) -> bool {
     pattern.replace('*', "a").parse::<ServiceName>().is_ok()
 }
 

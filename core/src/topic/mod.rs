@@ -9,5 +9,4 @@ pub use backfill::{Backfill, BackfillPhase, BackfillRequest};
 pub use copies::{
     Publication, add_subscriber, copies_of, copy_id, has_copy_for, is_publication, misdirection,
 };
-pub(crate) use subscription::matches_pattern;
 pub use subscription::{MAX_SUBSCRIBERS, MetadataValues, Subscription};

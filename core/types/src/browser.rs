@@ -6,6 +6,12 @@ pub fn cookie<'a>(headers: impl Iterator<Item = &'a str>, name: &str) -> Option<
     pairs.find(|(found, _)| *found == name).map(|(_, value)| value)
 }
 
+/// The token in the value of an `Authorization` header.
+pub fn bearer_token(header: &str) -> Option<&str> {
+    let (scheme, token) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
 /// Who has caused a request. Browsers also send a page's cookies for the pages at other ports of the same host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Initiator {

@@ -19,6 +19,7 @@ pub mod message;
 pub mod message_input;
 pub mod origin;
 pub mod parse;
+pub mod pattern;
 pub mod raw_json;
 pub mod relay;
 pub mod resend;

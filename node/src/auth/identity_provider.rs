@@ -1,115 +1,165 @@
-//! The key set of an identity provider: at a configured URL, or where the issuer says (OpenID Connect Discovery 1.0).
+//! Requests to an identity provider: its description (OpenID Connect Discovery 1.0), and its key set.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hub_core::error::code;
-use hub_outbound::{BodyEnd, Call, FullResponse, MAX_DRAINED_BODY, Outbound, SendState};
-use hyper::header::{ACCEPT, HeaderMap, HeaderValue};
-use hyper::{Method, Uri};
+use hub_core::error::chain;
+use hub_core::parse;
+use hub_outbound::{AllowAll, BodyEnd, Call, FullResponse, Options, SendState, SystemResolver};
+use hyper::header::{ACCEPT, AUTHORIZATION};
+use hyper::{Request, Response, StatusCode};
 use serde::Deserialize;
 
-use crate::config::{Config, is_safe_for_keys};
-use crate::error::CodedError;
+use crate::config::{Config, Issuer, is_safe_for_keys};
+use crate::outbound;
 
 /// How long the provider may take for one answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A response can hold three tokens, each with hundreds of groups.
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
 /// What issuers append to their name.
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
-/// Where the key set is.
-#[derive(Clone, Debug)]
-pub(crate) enum Provider {
-    /// At this URL.
-    KeySet(Uri),
-    /// Where this issuer says.
-    Issuer(String),
+/// How to reach an identity provider. Errors are texts for people.
+#[derive(Clone)]
+pub(crate) struct Provider {
+    issuer: String,
+    /// If `None`, the issuer says where its key set is.
+    jwks_url: Option<String>,
+    token_file: Option<PathBuf>,
+    options: Options,
 }
 
 /// The fields of an issuer's description that the hub reads.
 #[derive(Deserialize)]
-struct DiscoveryDocument {
+pub(super) struct Discovery {
     issuer: String,
     jwks_uri: String,
+    pub(super) authorization_endpoint: Option<String>,
+    pub(super) token_endpoint: Option<String>,
+    pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
 impl fmt::Display for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::KeySet(url) => write!(f, "the key set at {url}"),
-            Self::Issuer(issuer) => write!(f, "the key set of {issuer}"),
+        match &self.jwks_url {
+            Some(url) => write!(f, "the key set at {url}"),
+            None => write!(f, "the key set of {}", self.issuer),
         }
     }
 }
 
 impl Provider {
-    /// The one that is configured, if any.
-    ///
-    /// # Errors
-    /// Its URL is invalid.
-    pub(crate) fn from_config(config: &Config) -> Result<Option<Self>, CodedError> {
+    /// The one whose tokens carry their scopes, if its keys are fetched.
+    pub(crate) fn from_config(config: &Config) -> Option<Self> {
         let auth = &config.auth;
-        if let Some(url) = &auth.jwks_url {
-            let wrong = |error| CodedError::new(code::CONFIG, "JWKS_URL cannot be used").with_source(error);
-            return parse(url).map(Self::KeySet).map(Some).map_err(wrong);
-        }
-        Ok(auth.issuer.clone().filter(|_| auth.discover).map(Self::Issuer))
+        (auth.discover || auth.jwks_url.is_some()).then(|| Self {
+            issuer: auth.issuer.clone().unwrap_or_default(),
+            jwks_url: auth.jwks_url.clone(),
+            token_file: None,
+            options: client_options(config, None),
+        })
     }
 
-    /// Fetches the key set. The error is a text for people.
-    ///
-    /// # Errors
-    /// The provider does not answer, or does not return a key set.
-    pub(crate) async fn fetch(&self, client: &Outbound) -> Result<String, String> {
-        let issuer = match self {
-            Self::KeySet(url) => return get(client, url).await,
-            Self::Issuer(issuer) => issuer,
-        };
-        let address = format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'));
-        let url = parse(&address).map_err(|error| format!("{address}: {error}"))?;
-        let text = get(client, &url).await.map_err(|reason| format!("{address}: {reason}"))?;
-        let discovery: DiscoveryDocument = serde_json::from_str(&text)
+    pub(crate) fn named(config: &Config, issuer: &Issuer) -> Self {
+        Self {
+            issuer: issuer.issuer.clone(),
+            jwks_url: issuer.jwks_url.clone(),
+            token_file: issuer.token_file.clone(),
+            options: client_options(config, issuer.ca_file.clone()),
+        }
+    }
+
+    /// Tells its key set from those of others.
+    pub(super) fn address(&self) -> &str {
+        self.jwks_url.as_deref().unwrap_or(&self.issuer)
+    }
+
+    pub(crate) async fn fetch_keys(&self) -> Result<String, String> {
+        if let Some(url) = &self.jwks_url {
+            return self.get(url).await;
+        }
+
+        let Discovery { jwks_uri, .. } = self.discover().await?;
+        self.get(&jwks_uri).await.map_err(|reason| format!("{jwks_uri}: {reason}"))
+    }
+
+    pub(super) async fn discover(&self) -> Result<Discovery, String> {
+        let address = format!("{}{DISCOVERY_PATH}", self.issuer.trim_end_matches('/'));
+        let text = self.get(&address).await.map_err(|reason| format!("{address}: {reason}"))?;
+        let discovery: Discovery = serde_json::from_str(&text)
             .map_err(|error| format!("{address} does not describe an issuer: {error}"))?;
-        if discovery.issuer != *issuer {
-            return Err(format!(
-                "{address} describes {:?}: set auth.issuer to exactly that",
-                discovery.issuer
-            ));
+
+        if discovery.issuer != self.issuer {
+            return Err(format!("{address} describes {:?}: set `issuer` to exactly that", discovery.issuer));
         }
-        let jwks_uri = discovery.jwks_uri;
-        if !is_safe_for_keys(&jwks_uri) {
-            return Err(format!("{address} leads to {jwks_uri:?}, which is not an https URL"));
+        if !is_safe_for_keys(&discovery.jwks_uri) {
+            return Err(format!("{address} leads to {:?}, which is not an https URL", discovery.jwks_uri));
         }
-        let url = parse(&jwks_uri).map_err(|error| format!("{jwks_uri}: {error}"))?;
-        get(client, &url).await.map_err(|reason| format!("{jwks_uri}: {reason}"))
+        Ok(discovery)
+    }
+
+    /// Follows no redirect.
+    pub(super) async fn send(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, String> {
+        // Requests are rare, and a new client reads a rotated `ca_file`.
+        let client = self
+            .options
+            .clone()
+            .build(Arc::new(AllowAll), Arc::new(SystemResolver))
+            .map_err(|error| chain(&error))?;
+        let (parts, body) = request.into_parts();
+        let call = Call {
+            method: parts.method,
+            uri: parts.uri,
+            headers: parts.headers,
+            body: body.into(),
+            timeout: REQUEST_TIMEOUT,
+            body_limit: MAX_RESPONSE_BYTES,
+            needs_certain_refusal: false,
+            send_state: SendState::default(),
+        };
+
+        let FullResponse { response, body_end, .. } =
+            client.call_with_body(call).await.map_err(|error| error.describe().to_owned())?;
+        if body_end != BodyEnd::Complete {
+            return Err(format!("answered {}, and the answer was cut off", response.status));
+        }
+        Response::builder()
+            .status(response.status)
+            .body(response.body.to_vec())
+            .map_err(|error| error.to_string())
+    }
+
+    async fn get(&self, url: &str) -> Result<String, String> {
+        let mut request = Request::get(url).header(ACCEPT, "application/jwk-set+json, application/json");
+        if let Some(path) = &self.token_file {
+            let token = read_token(path).await.map_err(|reason| format!("{}: {reason}", path.display()))?;
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+
+        let response = self.send(request.body(Vec::new()).map_err(|error| error.to_string())?).await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("answered {}", response.status().as_u16()));
+        }
+        String::from_utf8(response.into_body()).map_err(|error| error.to_string())
     }
 }
 
-fn parse(url: &str) -> Result<Uri, hyper::http::uri::InvalidUri> {
-    url.parse()
+/// Kubernetes would take the certificate for deliveries as an attempt to authenticate.
+fn client_options(config: &Config, ca_file: Option<PathBuf>) -> Options {
+    let options = outbound::options(config);
+    Options {
+        ca_file: ca_file.or(options.ca_file),
+        client_certificate: None,
+        connect_timeout_ms: u32::try_from(config.delivery.connect_timeout.as_millis()).unwrap_or(u32::MAX),
+        ..options
+    }
 }
 
-async fn get(client: &Outbound, url: &Uri) -> Result<String, String> {
-    let mut headers = HeaderMap::new();
-    headers.insert(ACCEPT, HeaderValue::from_static("application/jwk-set+json, application/json"));
-    let call = Call {
-        method: Method::GET,
-        uri: url.clone(),
-        headers,
-        body: Bytes::new(),
-        timeout: REQUEST_TIMEOUT,
-        body_limit: MAX_DRAINED_BODY,
-        needs_certain_refusal: false,
-        send_state: SendState::default(),
-    };
-    let FullResponse { response, body_end, .. } =
-        client.call_with_body(call).await.map_err(|error| error.describe().to_owned())?;
-    if response.status != 200 {
-        return Err(format!("answered {}", response.status));
-    }
-    if body_end != BodyEnd::Complete {
-        return Err("the answer was cut off".to_owned());
-    }
-    String::from_utf8(response.body.to_vec()).map_err(|error| error.to_string())
+async fn read_token(path: &Path) -> Result<String, String> {
+    let bytes = tokio::fs::read(path).await.map_err(|error| error.to_string())?;
+    let text = parse::text(&bytes).map_err(|error| error.to_string())?;
+    parse::token(&text).map(str::to_owned)
 }

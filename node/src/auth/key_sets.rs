@@ -1,182 +1,220 @@
-//! The keys that verify tokens: the cluster's own secret, and an identity provider's key sets (JWKS), from a file or a URL.
-//! Key sets are read again when they change.
+//! One set of keys that verify tokens: the cluster's secrets, a key set (JWKS) in a file, and one from an identity provider.
+//! It is read again when it may have changed. The provider's part is saved, so that a restart does not need the provider.
 
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hub_api::auth::{KeySet, Verifier};
+use aws_lc_rs::digest;
+use hub_api::auth::{KeyRefresher, KeySet, RefreshRequest};
 use hub_core::error::{chain, code};
-use hub_core::reloadable::Reloadable;
-use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
-use hub_outbound::{AllowAll, Outbound};
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::auth::identity_provider::Provider;
-use crate::config::{Config, Secret, with_key_file};
-use crate::context::NodeContext;
+use crate::config::{Config, Issuer, Secret, with_key_file};
+use crate::data_folder::{KEY_SET_PREFIX, write_json};
 use crate::error::CodedError;
-use crate::outbound;
 
-/// How often the file is checked, and the minimum time between two requests to the provider.
+/// How often the file is checked, and a provider that has failed is asked again.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the provider is asked if there is no other reason to ask.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+/// The provider is asked after this many polls if there is no other reason to ask.
+const POLLS_PER_REFRESH: u32 = 60;
+/// Tokens with unknown keys cause no more requests to the provider than this allows.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-const TASK: TaskKind =
-    TaskKind { name: "key_sets", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
+/// Where the keys come from.
+#[derive(Clone, Default)]
+pub(crate) struct KeySource {
+    secret: Option<Secret>,
+    other_secret: Option<Secret>,
+    file: Option<PathBuf>,
+    provider: Option<Provider>,
+    /// The data folder, if the provider's key set is saved there.
+    folder: Option<PathBuf>,
+    /// The provider's last usable key set.
+    document: Option<Value>,
+    /// Whether the last fetch has succeeded; `None` before the first.
+    is_current: Option<bool>,
+}
 
-/// Where the keys come from. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct KeySets {
-    config: Arc<Config>,
-    provider: Option<(Outbound, Provider)>,
-    /// The provider's key set, as it was fetched last.
-    fetched: Reloadable<Option<String>>,
+impl KeySource {
+    /// The keys of all tokens that carry their scopes.
+    pub(crate) fn main(config: &Config) -> Self {
+        Self {
+            secret: config.auth.secret_key.clone(),
+            other_secret: config.auth.other_secret_key.clone(),
+            file: config.auth.jwks_file.clone(),
+            provider: Provider::from_config(config),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn named(config: &Config, issuer: &Issuer) -> Self {
+        let provider = issuer.jwks_file.is_none().then(|| Provider::named(config, issuer));
+        Self { file: issuer.jwks_file.clone(), provider, ..Self::default() }
+    }
+
+    /// Begins with the key set that is saved in this folder, and saves each new one there.
+    pub(super) fn saved_in(mut self, folder: &Path) -> Self {
+        self.folder = Some(folder.to_owned());
+        let Some(path) = self.saved_name().map(|name| folder.join(name)) else { return self };
+
+        match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Ok(document) => {
+                self.document = Some(document).filter(|document| self.keys_with(Some(document)).is_ok())
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => {
+                warn!(%error, path = %path.display(), "cannot read the saved keys of an identity provider")
+            }
+        }
+        self
+    }
+
+    pub(crate) const fn provider(&self) -> Option<&Provider> {
+        self.provider.as_ref()
+    }
+
+    /// Whether it has a key without asking the provider.
+    pub(crate) const fn has_keys(&self) -> bool {
+        self.secret.is_some() || self.file.is_some() || self.document.is_some()
+    }
+
+    /// The current local keys, and those that the provider showed last.
+    pub(crate) fn keys(&self) -> Result<KeySet, CodedError> {
+        self.keys_with(self.document.as_ref())
+    }
+
+    /// Asks the provider, if there is one, and returns all current keys.
+    pub(crate) async fn fetch(&mut self) -> Result<KeySet, CodedError> {
+        self.is_current = Some(false);
+        let document = match &self.provider {
+            Some(provider) => Some(fetch_document(provider).await?),
+            None => None,
+        };
+        let keys = self.keys_with(document.as_ref())?;
+        self.is_current = Some(true);
+
+        if document != self.document {
+            self.document = document;
+            self.save();
+        }
+        Ok(keys)
+    }
+
+    /// Gives the keys to `install` now, and whenever it has read them again. Runs until it is dropped.
+    pub(super) async fn watch(mut self, install: impl Fn(KeySet)) {
+        let (refresher, mut requests) = KeyRefresher::channel();
+        let install = |keys: KeySet| install(keys.refreshed_by(refresher.clone()));
+        let mut waiting = Vec::new();
+        let mut seen = None;
+        let mut polls = 0;
+
+        loop {
+            // A key that was taken out of the file is void at once, even if the provider does not answer.
+            let stamp = self.file.as_deref().and_then(file_stamp);
+            if seen.replace(stamp) != Some(stamp) {
+                match self.keys() {
+                    Ok(keys) => install(keys),
+                    Err(error) => warn_of_stale_keys(&error),
+                }
+            }
+
+            if self.is_current != Some(true) || !waiting.is_empty() || polls >= POLLS_PER_REFRESH {
+                polls = 0;
+                let asked = std::mem::take(&mut waiting);
+                self.refresh(&install, asked).await;
+                sleep(MIN_REFRESH_INTERVAL).await;
+            }
+
+            if timeout(POLL_INTERVAL, requests.recv_many(&mut waiting, usize::MAX)).await.is_err() {
+                polls += 1;
+            }
+        }
+    }
+
+    async fn refresh(&mut self, install: impl Fn(KeySet), waiting: Vec<RefreshRequest>) {
+        let had_failed = self.is_current == Some(false);
+        match self.fetch().await {
+            Ok(keys) => {
+                install(keys);
+                for request in waiting {
+                    // The request may have timed out.
+                    let _ = request.send(());
+                }
+                if had_failed {
+                    info!("the keys for tokens were read again");
+                }
+            }
+            // It is tried again every few seconds: one line for an outage is enough.
+            Err(_) if had_failed => {}
+            Err(error) => warn_of_stale_keys(&error),
+        }
+    }
+
+    fn keys_with(&self, document: Option<&Value>) -> Result<KeySet, CodedError> {
+        let mut keys = KeySet::default();
+        let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").with_source(error);
+        for secret in self.secret.iter().flat_map(Secret::keys) {
+            keys = keys.with_secret(secret.as_bytes()).map_err(wrong)?;
+        }
+        for secret in self.other_secret.iter().flat_map(Secret::keys) {
+            keys = keys.with_other_secret(secret.as_bytes()).map_err(wrong)?;
+        }
+
+        if let Some(path) = &self.file {
+            let wrong =
+                || CodedError::new(code::CONFIG, format!("the key set {} cannot be used", path.display()));
+            let content = std::fs::read(path).map_err(|error| wrong().with_source(error))?;
+            keys = with_key_file(keys, &content).map_err(|error| wrong().with_source(error))?;
+        }
+
+        match (&self.provider, document) {
+            (Some(provider), Some(document)) => {
+                keys.with_jwks(&document.to_string()).map_err(|error| unusable(provider).with_source(error))
+            }
+            (Some(_), None) => Ok(keys.without_provider()),
+            (None, _) => Ok(keys),
+        }
+    }
+
+    fn saved_name(&self) -> Option<String> {
+        let hash = digest::digest(&digest::SHA256, self.provider.as_ref()?.address().as_bytes());
+        Some(format!("{KEY_SET_PREFIX}{:.16}.json", hex::encode(hash)))
+    }
+
+    /// Nothing waits for the disk: the keys work without their copy.
+    fn save(&self) {
+        let (Some(folder), Some(name)) = (self.folder.clone(), self.saved_name()) else { return };
+        let document = self.document.clone();
+
+        tokio::task::spawn_blocking(move || match write_json(&folder, &name, &document) {
+            Ok(()) => info!(file = name, "saved the keys of an identity provider"),
+            Err(error) => warn!(error = %chain(&error), "cannot save the keys of an identity provider"),
+        });
+    }
+}
+
+async fn fetch_document(provider: &Provider) -> Result<Value, CodedError> {
+    let fetched = provider.fetch_keys().await;
+    let text = fetched
+        .map_err(|reason| CodedError::new(code::NO_KEY, format!("{provider} cannot be fetched: {reason}")))?;
+    serde_json::from_str(&text).map_err(|error| unusable(provider).with_source(error))
+}
+
+fn unusable(provider: &Provider) -> CodedError {
+    CodedError::new(code::NO_KEY, format!("{provider} cannot be used"))
+}
+
+fn warn_of_stale_keys(error: &CodedError) {
+    warn!(error = %chain(error), "some keys for tokens could not be read again; their last known versions stay in use");
 }
 
 /// When the file or its permissions were last changed, and its length; `None` while it cannot be accessed.
 fn file_stamp(path: &Path) -> Option<(i64, i64, u64)> {
     let found = std::fs::metadata(path).ok()?;
     Some((found.ctime(), found.ctime_nsec(), found.len()))
-}
-
-/// The secret, and the keys in the file.
-///
-/// # Errors
-/// One of them cannot be used.
-pub(crate) fn local(config: &Config) -> Result<KeySet, CodedError> {
-    let auth = &config.auth;
-    let mut keys = KeySet::default();
-    let wrong = |error| CodedError::new(code::NO_KEY, "SECRET_KEY cannot be used").with_source(error);
-    for secret in auth.secret_key.iter().flat_map(Secret::keys) {
-        keys = keys.with_secret(secret.as_bytes()).map_err(wrong)?;
-    }
-    for secret in auth.other_secret_key.iter().flat_map(Secret::keys) {
-        keys = keys.with_other_secret(secret.as_bytes()).map_err(wrong)?;
-    }
-
-    if let Some(path) = &auth.jwks_file {
-        let wrong =
-            || CodedError::new(code::CONFIG, format!("the key set {} cannot be used", path.display()));
-        let document = std::fs::read(path).map_err(|error| wrong().with_source(error))?;
-        keys = with_key_file(keys, &document).map_err(|error| wrong().with_source(error))?;
-    }
-    Ok(keys)
-}
-
-fn with_provider(local: KeySet, provider: &Provider, document: &str) -> Result<KeySet, CodedError> {
-    let wrong =
-        |error| CodedError::new(code::NO_KEY, format!("{provider} cannot be used")).with_source(error);
-    local.with_jwks(document).map_err(wrong)
-}
-
-impl KeySets {
-    /// Reads the settings.
-    ///
-    /// # Errors
-    /// The client for the provider cannot be set up.
-    pub(crate) fn new(context: &NodeContext) -> Result<Self, CodedError> {
-        let config = Arc::clone(&context.config);
-        let provider = match Provider::from_config(&config)? {
-            Some(provider) => Some((outbound::client(context, Arc::new(AllowAll))?, provider)),
-            None => None,
-        };
-        Ok(Self { config, provider, fetched: None::<String>.into() })
-    }
-
-    /// The first keys, and whether they are complete: if the provider does not answer but there is another key to start with,
-    /// the provider is asked again later.
-    ///
-    /// # Errors
-    /// There is no key, or one that cannot be used.
-    pub(crate) async fn initial(&self) -> Result<(KeySet, bool), CodedError> {
-        match self.fetch().await {
-            Ok(keys) => Ok((keys, true)),
-            Err(error) if error.code == code::NO_KEY && self.has_local() => {
-                warn!(error = %chain(&error), "starting without the keys of the identity provider");
-                Ok((local(&self.config)?.without_provider(), false))
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    fn has_local(&self) -> bool {
-        self.config.auth.secret_key.is_some() || self.config.auth.jwks_file.is_some()
-    }
-
-    /// All current keys.
-    async fn fetch(&self) -> Result<KeySet, CodedError> {
-        let Some((client, provider)) = &self.provider else { return local(&self.config) };
-        let document = provider.fetch(client).await.map_err(|reason| {
-            CodedError::new(code::NO_KEY, format!("{provider} cannot be fetched: {reason}"))
-        })?;
-        // The file may have changed while the provider was asked.
-        let keys = with_provider(local(&self.config)?, provider, &document)?;
-        self.fetched.set(Some(document));
-        Ok(keys)
-    }
-
-    /// The keys that are known without asking the provider: the current local ones, and those that it showed last.
-    fn cached(&self) -> Result<KeySet, CodedError> {
-        let local = local(&self.config)?;
-        match (&self.provider, &*self.fetched.get()) {
-            (Some((_, provider)), Some(document)) => with_provider(local, provider, document),
-            (Some(_), None) => Ok(local.without_provider()),
-            (None, _) => Ok(local),
-        }
-    }
-
-    /// Gives new keys to `verifier` from now on. `complete`: whether it already has all keys.
-    pub(crate) fn watch(self, tasks: &Tasks, verifier: &Arc<Verifier>, complete: bool) {
-        if self.provider.is_none() && self.config.auth.jwks_file.is_none() {
-            return;
-        }
-        let verifier = Arc::clone(verifier);
-        tasks.spawn_restarting(TASK, move |_| {
-            let sets = self.clone();
-            let verifier = Arc::clone(&verifier);
-            async move {
-                sets.run(&verifier, complete).await;
-                Ok(())
-            }
-        });
-    }
-
-    async fn run(&self, verifier: &Verifier, mut complete: bool) {
-        let stamp = || self.config.auth.jwks_file.as_deref().and_then(file_stamp);
-        let mut seen = stamp();
-        let mut age = Duration::ZERO;
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            age += POLL_INTERVAL;
-            let now = stamp();
-            let changed = now.is_some() && now != seen;
-            let needs_refresh =
-                self.provider.is_some() && (verifier.take_key_miss() || age >= REFRESH_INTERVAL);
-            if complete && !changed && !needs_refresh {
-                continue;
-            }
-            (seen, age) = (now.or(seen), Duration::ZERO);
-            // A key that was taken out of the file is void at once, even if the provider does not answer.
-            if changed && let Ok(keys) = self.cached() {
-                verifier.set_keys(keys);
-            }
-            complete = match self.fetch().await {
-                Ok(keys) => {
-                    verifier.set_keys(keys);
-                    info!("the keys for tokens were read again");
-                    true
-                }
-                Err(error) => {
-                    // It is tried again every few seconds: one line for an outage is enough.
-                    if complete || changed {
-                        warn!(error = %chain(&error), "some keys for tokens could not be read again; their last known versions stay in use");
-                    }
-                    false
-                }
-            };
-        }
-    }
 }

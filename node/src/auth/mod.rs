@@ -1,16 +1,20 @@
 //! Keys that authenticate callers and other nodes.
 
 pub(crate) mod identity_provider;
+mod issuers;
 pub(crate) mod key_sets;
+pub(crate) mod sso;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use hub_api::auth::{Access, ClaimNames, Requirements, Verifier};
-use hub_core::error::code;
+use hub_core::error::{chain, code};
+use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::ClusterKey;
 use tracing::{info, warn};
 
-use self::key_sets::KeySets;
+use self::key_sets::KeySource;
 use crate::config::{Auth, Config, Secret};
 use crate::context::NodeContext;
 use crate::error::CodedError;
@@ -21,19 +25,28 @@ pub(crate) const NO_AUDIENCE_WARNING: &str =
 /// How to fix it.
 pub(crate) const NO_AUDIENCE_REMEDY: &str = "set auth.audience to the `aud` of tokens for this hub";
 
+const KEYS_TASK: TaskKind =
+    TaskKind { name: "key_sets", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
+
 /// How callers are authenticated. An identity provider's key sets are read again when they change.
 ///
 /// # Errors
 /// There is no key (`HUB-2002`), or one that cannot be used.
-pub(crate) async fn access(context: &NodeContext) -> Result<Access, CodedError> {
+pub(crate) async fn access(context: &NodeContext, folder: &Path) -> Result<Access, CodedError> {
     let auth = &context.config.auth;
     if !auth.enabled {
         warn!("calls need no token: anyone who can reach this node may do everything");
         return Ok(Access::open());
     }
-    check_token_key(&context.config)?;
-    let sets = KeySets::new(context)?;
-    let (keys, complete) = sets.initial().await?;
+
+    let mut source = KeySource::main(&context.config).saved_in(folder);
+    let keys = match source.fetch().await {
+        Err(error) if error.code == code::NO_KEY && source.has_keys() => {
+            warn!(error = %chain(&error), "starting without the current keys of the identity provider");
+            source.keys()?
+        }
+        fetched => fetched?,
+    };
     if auth.has_provider() && auth.audience.is_none() {
         warn!("{NO_AUDIENCE_WARNING}: {NO_AUDIENCE_REMEDY}");
     }
@@ -43,8 +56,31 @@ pub(crate) async fn access(context: &NodeContext) -> Result<Access, CodedError> 
         claims: claim_names(auth),
     };
     let verifier = Arc::new(Verifier::new(keys, requirements));
-    sets.watch(&context.tasks, &verifier, complete);
+    set_session_secrets(context, &verifier);
+    issuers::follow_settings(context, &verifier, folder);
+
+    if auth.has_provider() {
+        let verifier = Arc::clone(&verifier);
+        context.tasks.spawn_restarting(KEYS_TASK, move |_| {
+            let (source, verifier) = (source.clone(), Arc::clone(&verifier));
+            async move {
+                source.watch(move |keys| verifier.set_keys(keys)).await;
+                Ok(())
+            }
+        });
+    }
     Ok(Access::Tokens(verifier))
+}
+
+/// Sessions outlast each step of a change of these keys. A node with none of them is alone, and its sessions end with it.
+fn set_session_secrets(context: &NodeContext, verifier: &Verifier) {
+    let Config { auth, raft, .. } = &*context.config;
+    let shared = [&auth.secret_key, &raft.cluster_key, &auth.other_secret_key, &raft.other_cluster_key];
+    let mut own = [0; 32];
+    context.ids.fill_secret(&mut own);
+
+    let secrets = shared.into_iter().flatten().flat_map(Secret::keys).map(str::as_bytes);
+    verifier.set_session_secrets(&secrets.chain([own.as_slice()]).collect::<Vec<_>>());
 }
 
 /// Checks that there is a key for tokens, if they are needed.
@@ -53,7 +89,7 @@ pub(crate) async fn access(context: &NodeContext) -> Result<Access, CodedError> 
 /// There is none (`HUB-2002`).
 pub(crate) fn check_token_key(config: &Config) -> Result<(), CodedError> {
     let auth = &config.auth;
-    if !auth.enabled || auth.secret_key.is_some() || auth.has_provider() {
+    if !auth.enabled || auth.secret_key.is_some() || auth.has_provider() || !auth.issuers.0.is_empty() {
         return Ok(());
     }
     let detail =
@@ -129,6 +165,7 @@ pub(crate) fn cluster_key(context: &NodeContext) -> Result<ClusterKey, CodedErro
 #[cfg(test)]
 mod tests {
     use hub_core::id::NodeId;
+    use hub_node_workers::clock::HubClock;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -136,7 +173,6 @@ mod tests {
     use crate::bootstrap::PeerState;
     use crate::config::{Inputs, load};
     use crate::settings::Settings;
-    use hub_node_workers::clock::HubClock;
 
     const SECRET: &str = "a secret key that is long enough for a test";
     const NEWER: &str = "a newer secret that is long enough for a test";

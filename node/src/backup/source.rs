@@ -14,9 +14,9 @@ use hub_core::port::{
 };
 use hub_core::reloadable::Reloadable;
 use hub_raft::ControlGroup;
-use hub_storage::ServerUrl;
-use hub_storage::postgres;
 use hub_storage::sqlite::{DiskLimit, NeededHistory, Reader};
+use hub_storage::{ServerUrl, postgres};
+use prometheus::IntGauge;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -59,6 +59,8 @@ pub struct BackupPorts {
     pub version: &'static str,
     /// Time.
     pub clock: Arc<dyn Clock>,
+    /// Gets the time of each backup that was sent whole.
+    pub last_backup: IntGauge,
 }
 
 impl BackupPorts {
@@ -180,7 +182,10 @@ impl Backups for BackupSource {
             sender,
             timeout: READ_TIMEOUT,
         };
-        Ok(Box::new(ChunkStream { chunks, _task: spawn_owned(send(header, control, messages, sink)) }))
+        let (last_backup, seconds) =
+            (self.ports.last_backup.clone(), self.ports.clock.wall().as_millis() / 1_000);
+        let task = spawn_owned(send(header, control, messages, sink, move || last_backup.set(seconds)));
+        Ok(Box::new(ChunkStream { chunks, _task: task }))
     }
 }
 
@@ -220,6 +225,7 @@ async fn send(
     control: Arc<dyn SnapshotReader>,
     messages: Option<SnapshotTask>,
     mut sink: ThrottledSink,
+    on_complete: impl FnOnce(),
 ) {
     let (mut encoder, start) = Encoder::begin(&header);
     let sent = async {
@@ -237,7 +243,10 @@ async fn send(
         Ok(())
     };
     let last = match sent.await {
-        Ok(()) => encoder.end(),
+        Ok(()) => {
+            on_complete();
+            encoder.end()
+        }
         Err(SendError::Disconnected) => {
             tracing::info!("a backup's client disconnected");
             return;

@@ -150,10 +150,28 @@ fn raw(value: &DeValue<'_>) -> Raw {
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
             .map_or(Raw::Unsupported("number that large"), Raw::Integer),
         DeValue::Boolean(value) => Raw::Bool(*value),
+        DeValue::Array(items) if items.iter().any(|item| item.get_ref().is_table()) => {
+            Raw::Tables(to_json(value))
+        }
         DeValue::Array(items) => Raw::List(items.iter().map(|item| raw(item.get_ref())).collect()),
         DeValue::Float(_) => Raw::Unsupported("number with a fraction"),
         DeValue::Datetime(_) => Raw::Unsupported("date"),
-        DeValue::Table(_) => Raw::Unsupported("table"),
+        DeValue::Table(_) => Raw::Tables(to_json(value)),
+    }
+}
+
+/// No table of the settings has a fraction or a date, so these become a number, which their field refuses.
+fn to_json(value: &DeValue<'_>) -> serde_json::Value {
+    match value {
+        DeValue::Table(table) => {
+            table.iter().map(|(key, value)| (key.get_ref().to_string(), to_json(value.get_ref()))).collect()
+        }
+        DeValue::Array(items) => items.iter().map(|item| to_json(item.get_ref())).collect(),
+        DeValue::String(text) => text.as_ref().into(),
+        DeValue::Boolean(value) => (*value).into(),
+        DeValue::Integer(_) | DeValue::Float(_) | DeValue::Datetime(_) => {
+            raw(value).text().parse::<i64>().unwrap_or_default().into()
+        }
     }
 }
 

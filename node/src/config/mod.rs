@@ -6,6 +6,7 @@ mod enums;
 mod error;
 mod filter;
 mod flags;
+mod issuers;
 mod layers;
 mod level;
 mod paths;
@@ -26,6 +27,7 @@ pub use error::{ConfigErrors, Problem, Source};
 pub use filter::filter;
 pub use flags::{ServeFlags, file_name};
 use hub_core::parse::EncodingError;
+pub use issuers::{Grants, Issuer, Issuers};
 pub use level::LogLevel;
 pub use paths::resolve;
 pub use render::{assignment, default_toml, show};
@@ -82,20 +84,7 @@ pub struct Loaded {
 /// Every mistake found.
 pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
     let mut found = Diagnostics::default();
-    let mut values = BTreeMap::new();
-    let home = inputs.env.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.as_str());
-    let file_has_text = match &inputs.file {
-        Some(path) => {
-            let meant = path.to_str().and_then(|text| resolve(text, home).ok());
-            let path = meant.map_or_else(|| path.clone(), |(path, _)| path.into());
-            layers::read_file(&path, true, &mut values, &mut found.problems)
-        }
-        None => layers::read_file(Path::new(DEFAULT_FILE), false, &mut values, &mut found.problems),
-    };
-    layers::read_environment(inputs, &mut values, &mut found);
-    layers::read_flags(&inputs.flags, &mut values, &mut found.problems);
-    layers::read_secret_files(home, &mut values, &mut found.problems);
-    layers::resolve_paths(home, &mut values, &mut found);
+    let (values, file_has_text) = read_layers(inputs, &mut found);
 
     let mut reader = schema::Reader::new(&values, &mut found);
     let config = Config::read(&mut reader);
@@ -108,6 +97,33 @@ pub fn load(inputs: &Inputs) -> Result<Loaded, ConfigErrors> {
         }
     }
     Err(ConfigErrors(problems))
+}
+
+/// The text of one setting, if it is set. It does not matter whether the others are valid, or their files readable.
+#[must_use]
+pub fn unchecked_text(inputs: &Inputs, path: &str) -> Option<String> {
+    let (values, _) = read_layers(inputs, &mut Diagnostics::default());
+    Some(values.get(path)?.raw.text()).filter(|text| !text.is_empty())
+}
+
+/// Also returns whether the file has any text.
+fn read_layers(inputs: &Inputs, found: &mut Diagnostics) -> (BTreeMap<String, Effective>, bool) {
+    let mut values = BTreeMap::new();
+    let home = inputs.env.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.as_str());
+    let file_has_text = match &inputs.file {
+        Some(path) => {
+            let meant = path.to_str().and_then(|text| resolve(text, home).ok());
+            let path = meant.map_or_else(|| path.clone(), |(path, _)| path.into());
+            layers::read_file(&path, true, &mut values, &mut found.problems)
+        }
+        None => layers::read_file(Path::new(DEFAULT_FILE), false, &mut values, &mut found.problems),
+    };
+    layers::read_environment(inputs, &mut values, found);
+    layers::read_flags(&inputs.flags, &mut values, &mut found.problems);
+    layers::read_secret_files(home, &mut values, &mut found.problems);
+    layers::resolve_paths(home, &mut values, found);
+
+    (values, file_has_text)
 }
 
 /// A server that refuses a login makes the node read the file with its URL again.

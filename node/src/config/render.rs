@@ -86,6 +86,10 @@ fn to_toml(form: ValueKind, value: &str) -> String {
         ValueKind::Number => number(value).map_or_else(|_| value.to_owned(), |number| number.to_string()),
         ValueKind::Bool => boolean(value).map_or_else(|| value.to_owned(), |on| on.to_string()),
         ValueKind::Text => quoted(value),
+        ValueKind::Table if value.is_empty() => "{}".to_owned(),
+        ValueKind::TableList if value.is_empty() => "[]".to_owned(),
+        ValueKind::Table | ValueKind::TableList => serde_json::from_str::<toml::Value>(value)
+            .map_or_else(|_| quoted(value), |tables| tables.to_string()),
         ValueKind::List => {
             let items: Vec<_> = list(value).into_iter().map(quoted).collect();
             format!("[{}]", items.join(", "))

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::caller::CallerMapping;
 use super::enums::{LogFormat, RaftProfile};
+use super::issuers::{Grants, Issuers};
 use super::level::LogLevel;
 use super::schema::settings;
 use super::value::{ByteSize, HostPort, Secret};
@@ -66,6 +67,21 @@ settings! {
     ui: Ui {
         /// Serve the console.
         enabled: bool = "true",
+    }
+
+    /// Single sign-on for the console, with OpenID Connect.
+    ui_sso in "ui.sso": UiSso {
+        /// The name of one of `auth.issuers`. Its `audience` is the console's client id.
+        issuer: Option<String> = reload "",
+        /// The address at which people open the hub, such as `https://hub.example.com`. Register it at the provider as a
+        /// redirect URI, with `/ui/sso/callback` appended.
+        url: Option<String> = reload "",
+        /// The client's secret, unless it is a public client.
+        client_secret: Option<Secret> = reload "" as "SSO_CLIENT_SECRET",
+        /// The scopes to ask for besides `openid`. Some providers put groups into the ID token only with the scope `groups`.
+        scopes: Vec<String> = reload "profile,email",
+        /// How long a session lasts. A change of a person's groups takes effect with the next one.
+        session_ttl: Duration = reload "1h",
     }
 
     /// Encryption of the REST interface. The node reads the files again when they change.
@@ -167,6 +183,11 @@ settings! {
         service_claim: String = "sub",
         /// Services by the value of that claim, where their names differ: `0oa1b2c3=orders`.
         services: Vec<CallerMapping> = "",
+        /// Further issuers, as tables `[auth.issuers.NAME]` with `issuer` and `audience`. Their tokens have only what `grants`
+        /// give them, and the settings above do not apply to them. In the environment, write JSON.
+        issuers: Issuers = reload "",
+        /// What their subjects and groups may do, as tables `[[auth.grants]]`. In the environment, write JSON.
+        grants: Grants = reload "",
     }
 
     /// Limits on messages, and how long they are kept.
@@ -292,6 +313,11 @@ settings! {
         /// Certificate authorities (PEM) that may have signed the certificates of `https` targets and of `JWKS_URL`,
         /// besides the public ones.
         ca_file: Option<PathBuf> = "",
+        /// A client certificate with its chain (PEM), for the `https` targets that ask for one. The node reads it again for
+        /// each new connection to them.
+        cert_file: Option<PathBuf> = "",
+        /// Its key (PEM), without a password.
+        key_file: Option<PathBuf> = "",
     }
 
     /// Addresses that deliveries and health checks may call.
@@ -366,6 +392,14 @@ impl Auth {
     #[must_use]
     pub const fn has_provider(&self) -> bool {
         self.jwks_file.is_some() || self.jwks_url.is_some() || self.discover
+    }
+}
+
+impl Delivery {
+    /// The files of the client certificate, where both are named.
+    #[must_use]
+    pub fn client_certificate(&self) -> Option<Files> {
+        Some(Files { certificate: self.cert_file.clone()?, key: self.key_file.clone()?, authorities: None })
     }
 }
 

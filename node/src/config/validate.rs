@@ -132,6 +132,9 @@ pub(super) fn validate(
     check_ranges(config, &mut validator);
     check_keys(config, &mut validator);
     check_provider(&config.auth, &mut validator);
+    check_issuers(&config.auth, &mut validator);
+    check_sso(config, &mut validator);
+    check_client_certificate(config, &mut validator);
     check_database(config, &mut validator);
     check_proxy(&config.proxy, &mut validator);
     check_broker(config, &mut validator);
@@ -285,6 +288,68 @@ fn check_provider(auth: &Auth, validator: &mut Validator<'_>) {
             "is for a key set that JWKS_URL does not name",
         );
         validator.require(is_safe_for_keys(issuer), "auth.issuer", KEYS_DETAIL);
+    }
+}
+
+fn check_issuers(auth: &Auth, validator: &mut Validator<'_>) {
+    for (name, issuer) in &auth.issuers.0 {
+        let is_provider = auth.has_provider()
+            && auth.issuer.as_ref() == Some(&issuer.issuer)
+            && auth.audience.as_ref() == Some(&issuer.audience);
+        let detail = format!(
+            "{name}.audience: must differ from auth.audience, or the tokens of auth.issuer would lose their scopes"
+        );
+        validator.require(!is_provider, "auth.issuers", &detail);
+
+        validator.file(&format!("auth.issuers.{name}.jwks_file"), issuer.jwks_file.as_deref(), check_key_set);
+        validator.file(&format!("auth.issuers.{name}.ca_file"), issuer.ca_file.as_deref(), check_ca_certs);
+        validator.file(&format!("auth.issuers.{name}.token_file"), issuer.token_file.as_deref(), |_| Ok(()));
+    }
+
+    for (index, grant) in auth.grants.0.iter().enumerate() {
+        let detail = format!("[{index}].issuer: {:?} is not the name of one of auth.issuers", grant.issuer);
+        validator.require_with(
+            &["auth.issuers"],
+            auth.issuers.0.contains_key(&grant.issuer),
+            "auth.grants",
+            &detail,
+        );
+    }
+}
+
+fn check_sso(config: &Config, validator: &mut Validator<'_>) {
+    let sso = &config.ui_sso;
+    validator.duration(
+        "ui.sso.session_ttl",
+        sso.session_ttl,
+        Duration::from_secs(1),
+        Duration::from_secs(24 * 3600),
+    );
+    if sso.issuer.is_none() && sso.url.is_none() {
+        return;
+    }
+
+    let issuer = sso.issuer.as_ref().and_then(|name| config.auth.issuers.0.get(name));
+    let is_provider = issuer.is_some_and(|issuer| is_safe_for_keys(&issuer.issuer));
+    let detail = "must be the name of one of auth.issuers, whose `issuer` is an https URL";
+    validator.require_with(&["auth.issuers"], is_provider, "ui.sso.issuer", detail);
+
+    let url = sso.url.as_deref().and_then(|url| url::Url::parse(url).ok());
+    let is_origin = url.is_some_and(|url| url.as_str() == format!("{}/", url.origin().ascii_serialization()));
+    validator.require(
+        is_origin,
+        "ui.sso.url",
+        "must be the hub's address without a path, such as https://hub.example.com",
+    );
+}
+
+fn check_client_certificate(config: &Config, validator: &mut Validator<'_>) {
+    let delivery = &config.delivery;
+    let is_paired = delivery.cert_file.is_some() == delivery.key_file.is_some();
+    validator.require(is_paired, "delivery.key_file", "must be set together with delivery.cert_file");
+
+    if let Some(Err(error)) = delivery.client_certificate().map(hub_tls::ClientCertificate::load) {
+        validator.require(false, "delivery.cert_file", &hub_core::error::chain(&error));
     }
 }
 

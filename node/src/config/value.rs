@@ -24,6 +24,8 @@ pub enum Raw {
     Bool(bool),
     /// An array in the file, or a repeated flag.
     List(Vec<Self>),
+    /// A table in the file, or an array of them, as JSON.
+    Tables(serde_json::Value),
     /// A kind of value that no setting accepts.
     Unsupported(&'static str),
 }
@@ -37,6 +39,7 @@ impl Raw {
             Self::Integer(number) => number.to_string(),
             Self::Bool(value) => value.to_string(),
             Self::List(items) => items.iter().map(Self::text).collect::<Vec<_>>().join(","),
+            Self::Tables(json) => json.to_string(),
             Self::Unsupported(kind) => format!("a {kind}"),
         }
     }
@@ -54,6 +57,7 @@ impl Raw {
         match self {
             Self::Text(_) | Self::Integer(_) | Self::Bool(_) => Ok(self.text()),
             Self::List(_) => Err(format!("must be {expected}, not a list")),
+            Self::Tables(_) => Err(format!("must be {expected}, not a table")),
             Self::Unsupported(kind) => Err(format!("must be {expected}, not a {kind}")),
         }
     }
@@ -76,6 +80,10 @@ pub enum ValueKind {
     Bool,
     /// An array of texts.
     List,
+    /// Tables by name. In the environment, a JSON object.
+    Table,
+    /// An array of tables. In the environment, a JSON array.
+    TableList,
 }
 
 /// A type that a setting can have.

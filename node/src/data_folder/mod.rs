@@ -29,6 +29,8 @@ use crate::store_kind::StoreKind;
 
 const IDENTITY_FILE: &str = "identity.json";
 const ENDPOINTS_FILE: &str = "endpoints.json";
+/// Begins the name of each file with the last keys of an identity provider.
+pub(crate) const KEY_SET_PREFIX: &str = "jwks-";
 const LOCK_FILE: &str = "lock";
 /// The permission bits of other users.
 const OTHERS_MODE_MASK: u32 = 0o077;
@@ -344,7 +346,7 @@ fn save(folder: &Path, identity: &Identity) -> Result<(), CodedError> {
 }
 
 /// Replaces a small JSON file as [`replace_atomically`] does.
-fn write_json(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), CodedError> {
+pub(crate) fn write_json(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), CodedError> {
     let written = serde_json::to_vec_pretty(content)
         .map_err(io::Error::from)
         .and_then(|bytes| replace_atomically(folder, name, &bytes));
@@ -385,6 +387,7 @@ fn is_hub_entry(name: &str) -> bool {
     .contains(&file)
         || groups.contains(&name)
         || name.starts_with("set-aside-")
+        || file.starts_with(KEY_SET_PREFIX)
 }
 
 /// One entry of the folder, if it is not empty: if a node owns it, its identity. The root of an empty volume counts as empty, and

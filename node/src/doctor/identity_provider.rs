@@ -1,59 +1,57 @@
-//! The identity provider whose tokens are accepted.
+//! The identity providers whose tokens are accepted.
 
-use std::sync::Arc;
-
-use hub_api::auth::KeySet;
-use hub_core::error::code;
-use hub_outbound::{AllowAll, SystemResolver};
+use futures::future::join_all;
+use hub_core::error::{chain, code};
 
 use super::Finding;
-use crate::auth::identity_provider::Provider;
-use crate::auth::key_sets::local;
+use crate::auth::key_sets::KeySource;
 use crate::auth::{NO_AUDIENCE_REMEDY, NO_AUDIENCE_WARNING};
-use crate::config::Config;
-use crate::error::CodedError;
-use crate::outbound;
+use crate::config::{Config, Issuer};
 
 const PART: &str = "sign-in";
 
-pub(super) async fn diagnose(config: &Config) -> Option<Finding> {
-    if !config.auth.enabled || !config.auth.has_provider() {
-        return None;
+/// One finding for each provider.
+pub(super) async fn diagnose(config: &Config) -> Vec<Finding> {
+    let auth = &config.auth;
+    if !auth.enabled {
+        return Vec::new();
     }
-    let (keys, provider) = match load_keys(config) {
-        Ok(loaded) => loaded,
-        Err(error) => return Some(Finding::from_error(PART, &error)),
-    };
-    let found = match check_provider(config, keys, provider).await {
-        Ok(found) => found,
-        Err(reason) if config.auth.secret_key.is_some() || config.auth.jwks_file.is_some() => {
-            let cure =
-                "check that the provider answers; until then a node takes only tokens of its other keys";
-            return Some(Finding::degraded(PART, reason, cure));
+
+    let mut findings =
+        join_all(auth.issuers.0.iter().map(|(name, issuer)| diagnose_named(config, name, issuer))).await;
+    if auth.has_provider() {
+        findings.push(diagnose_main(config).await);
+    }
+    findings
+}
+
+async fn diagnose_main(config: &Config) -> Finding {
+    let mut source = KeySource::main(config);
+    if let Err(error) = source.keys() {
+        return Finding::from_error(PART, &error);
+    }
+
+    match (source.fetch().await, source.provider()) {
+        (Err(error), _) if error.code == code::NO_KEY && source.has_keys() => {
+            let cure = "check that the provider answers; until then a node takes only tokens of the keys that it has";
+            Finding::degraded(PART, chain(&error), cure)
         }
-        Err(reason) => return Some(Finding::failing(PART, code::NO_KEY, reason)),
-    };
-    if config.auth.audience.is_none() {
-        return Some(Finding::degraded(PART, NO_AUDIENCE_WARNING, format!("{NO_AUDIENCE_REMEDY}.")));
+        (Err(error), _) => Finding::from_error(PART, &error),
+        _ if config.auth.audience.is_none() => {
+            Finding::degraded(PART, NO_AUDIENCE_WARNING, format!("{NO_AUDIENCE_REMEDY}."))
+        }
+        (_, Some(provider)) => Finding::ok(PART, format!("{provider} can be used")),
+        (_, None) => Finding::ok(PART, "tokens are checked with the keys in JWKS_FILE"),
     }
-    Some(Finding::ok(PART, found))
 }
 
-/// The keys on this machine, and the provider to ask for others.
-fn load_keys(config: &Config) -> Result<(KeySet, Option<Provider>), CodedError> {
-    Ok((local(config)?, Provider::from_config(config)?))
-}
-
-/// Whether the identity provider, if there is one, shows usable keys.
-async fn check_provider(config: &Config, keys: KeySet, provider: Option<Provider>) -> Result<String, String> {
-    let Some(provider) = provider else {
-        return Ok("tokens are checked with the keys in JWKS_FILE".to_owned());
-    };
-    let client = outbound::options(config).build(Arc::new(AllowAll), Arc::new(SystemResolver));
-    let client = client.map_err(|error| error.to_string())?;
-    let document =
-        provider.fetch(&client).await.map_err(|reason| format!("{provider} cannot be fetched: {reason}"))?;
-    keys.with_jwks(&document)
-        .map_err(|error| format!("{provider} cannot be used: {error}"))
-        .map(|_| format!("{provider} can be used"))
+async fn diagnose_named(config: &Config, name: &str, issuer: &Issuer) -> Finding {
+    match KeySource::named(config, issuer).fetch().await {
+        Ok(_) => Finding::ok(PART, format!("the keys of the issuer {name} can be used")),
+        Err(error) => Finding::degraded(
+            PART,
+            chain(&error),
+            format!("check auth.issuers.{name}, and that its provider answers"),
+        ),
+    }
 }

@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::cache;
 use super::consumers::ConsumerPorts;
 use super::delivery::HealthPorts;
+use crate::auth::sso::OpenIdConnect;
 use crate::config::Config;
 use crate::context::{NodeContext, metrics_error};
 use crate::error::CodedError;
@@ -105,7 +106,7 @@ pub(crate) fn start(
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         urls: Arc::new(move |url| targets.check_url(url)),
-        access: parts.access,
+        access: parts.access.clone(),
         tracer: context.tracer.clone(),
         registry: context.registry.clone(),
         options: context.settings.select(options),
@@ -122,8 +123,19 @@ pub(crate) fn start(
     });
     let mut server = Server::new(hub, server_options(context), context.dyn_clock(), TaskTracker::new());
     if *context.settings.select(|config| config.ui.enabled).get() {
-        let settings =
-            hub_console::Settings { version: Options::default().version, session_cookie: SESSION_COOKIE };
+        let sso = match parts.access {
+            Access::Tokens(verifier) => Some(Arc::new(OpenIdConnect {
+                settings: context.settings.clone(),
+                verifier,
+                clock: context.dyn_clock(),
+            }) as _),
+            Access::Open(_) => None,
+        };
+        let settings = hub_console::Settings {
+            version: Options::default().version,
+            session_cookie: SESSION_COOKIE,
+            sso,
+        };
         server = server.pages(|api| hub_console::pages(api, settings));
     }
     context.tasks.spawn_once(SERVER_TASK, |tokens| async move {

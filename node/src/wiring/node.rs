@@ -112,9 +112,10 @@ impl Node {
     /// Starts the parts in order: addresses, identity, groups, clock, membership, and then everything that uses them. `cleanup`
     /// gets a step for each part that would outlive a failed start.
     async fn assemble(mut context: NodeContext, cleanup: &mut Cleanup) -> Result<Self, CodedError> {
-        let access = auth::access(&context).await?;
+        auth::check_token_key(&context.config)?;
         let admission = Admission::new(&context, auth::cluster_key(&context)?);
         let mut folder = open_data_folder(&context)?;
+        let access = auth::access(&context, folder.path()).await?;
         let listeners = address::bind(&context.config).await?;
         let own_ports = listeners.ports();
         let (startup, startup_closed) = StartupServer::open(&context, &listeners)?;
@@ -162,7 +163,7 @@ impl Node {
         let (health, consumers) =
             start_delivery(&context, &transport, &groups, &handles, &cluster, &cache, &targets)?;
         let parts = api::Parts {
-            backups: backup_source(&context, &transport, &groups, folder.path()),
+            backups: backup_source(&context, &transport, &groups, folder.path()).map_err(metrics_error)?,
             store: Arc::clone(&groups.messages.store),
             transactions: Arc::clone(&groups.messages.transactions),
             audit: Arc::clone(&groups.messages.audit),
@@ -547,8 +548,12 @@ fn backup_source(
     transport: &Transport,
     groups: &Groups,
     folder: &Path,
-) -> Arc<dyn Backups> {
-    Arc::new(BackupSource::new(BackupPorts {
+) -> Result<Arc<dyn Backups>, prometheus::Error> {
+    let help = "Unix time of the last backup that this node has sent; 0 if it has sent none since its start";
+    let last_backup = prometheus::IntGauge::new("hub_last_backup_timestamp_seconds", help)?;
+    context.registry.register(Box::new(last_backup.clone()))?;
+
+    Ok(Arc::new(BackupSource::new(BackupPorts {
         control: groups.control.clone(),
         messages: groups.messages.group.clone().zip(groups.messages.reader.clone()),
         database: context.config.postgres.url.as_ref().map(url_of),
@@ -558,5 +563,6 @@ fn backup_source(
         generation: transport.generation(),
         version: VERSION,
         clock: context.dyn_clock(),
-    }))
+        last_backup,
+    })))
 }

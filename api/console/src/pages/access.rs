@@ -11,7 +11,7 @@ use crate::request::PageRequest;
 /// The rules, and the denials of the last day.
 pub(crate) async fn page(request: PageRequest) -> Result<Page, Problem> {
     let (page, _) = list(&request, ("access.html", "Access"), "/api/v1/access", &[], &[]).await?;
-    let stats = Value::from_serialize(request.get("/api/v1/stats?range=24h").await?);
+    let stats = Value::from_serialize(request.get_optional("/api/v1/stats?range=24h").await?);
 
     Ok(Page { command: command::access_list(), data: context! { stats, ..page.data }, ..page })
 }
