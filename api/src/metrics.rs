@@ -1,7 +1,6 @@
 //! Metrics of the API: typed handles, registered once, with bounded labels.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
@@ -9,9 +8,8 @@ use hub_core::access::AccessMode;
 use hub_core::id::ServiceName;
 use hub_core::stats::Outboxes;
 use parking_lot::RwLock;
-use prometheus::IntGaugeVec;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 
 /// Upper bounds in seconds: from a response served from memory to one that waited for its deadline.

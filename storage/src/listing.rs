@@ -13,11 +13,13 @@ use uuid::Uuid;
 const MAX_BATCH_ROWS: u32 = 2_000;
 /// Maximum number of rows read for one page.
 const MAX_SCANNED_ROWS: u32 = 10_000;
+/// For more targets than this, a page scans one index of all messages.
+const MAX_TARGET_SCANS: usize = 50;
 /// Maximum difference between the time in a message's id and the time when the message was accepted.
 pub(crate) const MAX_ID_TIME_SKEW: Duration = Duration::from_secs(60);
 
 /// The index that a page scans.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IndexScan {
     All,
     Target(ServiceName),
@@ -36,6 +38,23 @@ pub(crate) enum IndexScan {
 
 /// The most selective indexes that together contain all matches.
 pub(crate) fn plan_scans(filter: &Filter) -> Vec<IndexScan> {
+    let managed =
+        filter.managed.as_ref().filter(|_| filter.target.is_none() && filter.correlation_id.is_none());
+    let Some(managed) = managed else { return plan_unmanaged_scans(filter) };
+    let rest = Filter { managed: None, ..filter.clone() };
+    if managed.len() > MAX_TARGET_SCANS {
+        return plan_unmanaged_scans(&Filter { visible_to: None, ..rest });
+    }
+
+    // The messages of other teams must not use up the rows that a page may read.
+    let targets = managed.iter().map(|target| Filter { target: Some(target.clone()), ..rest.clone() });
+    let parts = targets.chain(rest.visible_to.is_some().then(|| rest.clone()));
+    let mut scans: Vec<_> = parts.flat_map(|part| plan_unmanaged_scans(&part)).collect();
+    scans.dedup();
+    scans
+}
+
+fn plan_unmanaged_scans(filter: &Filter) -> Vec<IndexScan> {
     let one = match (&filter.correlation_id, filter.status, &filter.target, &filter.sender) {
         (Some(correlation), ..) => IndexScan::Correlation(correlation.clone()),
         (_, Some(Status::DeadLetter), Some(target), _) => IndexScan::DeadLettersOfTarget(target.clone()),

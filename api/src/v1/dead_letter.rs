@@ -2,17 +2,17 @@
 
 mod groups;
 
-pub(crate) use groups::exact_cause;
-pub use groups::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups};
-
 use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
+pub(crate) use groups::exact_cause;
+pub use groups::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups};
 use hub_core::error::code;
 use hub_core::id::MessageId;
+use hub_core::job::Action;
 use hub_core::message::{Filter, Status};
 use hub_core::port::{DeadLetterOutcome, StoreError};
 use hub_types::command;
@@ -22,8 +22,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::control::ChangeRequest;
-use super::message::{MessagePage, MessageView};
-use super::message::{READERS, authorize_change, conflict, find, list_query, page_response, show};
+use super::message::{
+    MessagePage, MessageView, READERS, authorize_change, conflict, find, list_query, page_response, show,
+};
 use crate::extract::{Caller, Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::{ConsistencyParam, ReasonHeader};
@@ -76,7 +77,7 @@ pub struct DeadLetterView {
 )]
 async fn list(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
     let cause = groups::CauseFilter::from_params(&mut params, &caller)?;
-    let query = list_query(params, &caller, "service", Some(Status::DeadLetter))?;
+    let query = list_query(&hub, params, &caller, "service", Some(Status::DeadLetter)).await?;
     let filter = Filter { dead_reason: cause.reason, error: cause.error, ..query.filter };
 
     let deadline = hub.deadline();
@@ -111,7 +112,7 @@ async fn get(
     Path(id): Path<String>,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    caller.reach(&READERS)?;
     let consistency = params.consistency();
     params.finish()?;
     let record = find(&hub, &caller, message_id(&id)?, consistency, hub.deadline()).await?;
@@ -146,7 +147,7 @@ async fn replay(
     params: Params,
     body: Body,
 ) -> Result<Json<DeadLetterView>, Problem> {
-    let id = authorize_change(&hub, &change, &id, params, body).await?;
+    let id = authorize_change(&hub, &change, Action::Replay, &id, params, body).await?;
     let work = async {
         let deadline = hub.deadline();
         let replayed = hub.store_call(deadline, hub.store.replay(id, deadline)).await?;
@@ -185,7 +186,7 @@ async fn discard(
     params: Params,
     body: Body,
 ) -> Result<Json<DeadLetterView>, Problem> {
-    let id = authorize_change(&hub, &change, &id, params, body).await?;
+    let id = authorize_change(&hub, &change, Action::Discard, &id, params, body).await?;
     let work = async {
         let deadline = hub.deadline();
         outcome_response(

@@ -20,10 +20,13 @@ pub(super) async fn authorize(
     let manages_topics = caller.0.has_scope(Scope::TopicsManage);
     let is_own =
         state.label_holders(label).any(|name| caller.0.is_service(name) && state.topic(name).is_none());
-    let is_on_rule = state.access.0.values().any(|rule| rule.label.as_deref() == Some(label));
+    let rules = || state.access.0.iter().filter(|(_, rule)| rule.label.as_deref() == Some(label));
+    let is_managed = state.label_holders(label).any(|name| caller.0.manages(name))
+        || rules().any(|(name, _)| caller.0.manages(name));
+    let is_on_rule = rules().next().is_some();
     let is_unused =
         !is_on_rule && state.label_holders(label).all(|name| manages_topics && state.topic(name).is_some());
-    if is_own || is_unused {
+    if is_own || is_managed || is_unused {
         return Ok(());
     }
 

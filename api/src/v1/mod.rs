@@ -14,6 +14,7 @@ mod label;
 pub mod message;
 mod name_use;
 pub mod overview;
+mod ownership;
 mod page;
 mod revocation;
 mod saga;

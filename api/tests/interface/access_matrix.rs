@@ -1,13 +1,16 @@
-//! Every way to put a message before a service, or to read one, against an allowed, a forbidden and a revoked caller.
+//! Every way to put a message before a service, or to read one, against an allowed, a forbidden and a revoked caller,
+//! and every operation against managers.
 
 use std::collections::BTreeSet;
 
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::message::Status;
+use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Harness, token};
+use crate::fakes::NOW_MS;
+use crate::harness::{Call, Harness, SECRET, TestResponse, token};
 
 /// Each makes a new message or subscription. Words in capitals stand for the caller's own; see [`World::call`].
 const WAYS_IN: &[(&str, &str, &str)] = &[
@@ -80,6 +83,76 @@ const OTHERS: &str = "
     retryService revokeTokens rollBackTransaction rotateServiceSecret setBreakerAuto setInstanceMaintenance signIn signOut
     stopDeadLetterJob stopMessageJob transferLeader undrainNode unsubscribe watchBreakers watchServices";
 
+/// All that the manager of `stock` and `orders` may do to them.
+const MANAGED: &[(&str, &str, &str)] = &[
+    ("getMessage", "GET /messages/DEAD", ""),
+    ("getDeadLetter", "GET /dead-letters/DEAD", ""),
+    ("replayDeadLetter", "POST /dead-letters/DEAD/replay", ""),
+    ("discardDeadLetter", "DELETE /dead-letters/DEAD", ""),
+    ("cancelMessage", "DELETE /messages/OPEN", ""),
+    (
+        "startDeadLetterJob",
+        "POST /dead-letters/jobs",
+        r#"{"action": "replay", "filter": {"service": "stock"}}"#,
+    ),
+    (
+        "startDeadLetterJob",
+        "POST /dead-letters/jobs",
+        r#"{"action": "discard", "filter": {"ids": ["DEAD"]}}"#,
+    ),
+    ("startMessageJob", "POST /messages/jobs", r#"{"action": "cancel", "filter": {"service": "stock"}}"#),
+    ("getDeadLetterJob", "GET /dead-letters/jobs/1", ""),
+    ("stopDeadLetterJob", "DELETE /dead-letters/jobs/1", ""),
+    ("getMessageJob", "GET /messages/jobs/2", ""),
+    ("stopMessageJob", "DELETE /messages/jobs/2", ""),
+    ("getService", "GET /services/stock", ""),
+    ("getServiceRoutes", "GET /services/stock/routes", ""),
+    ("getServiceHealth", "GET /services/stock/health", ""),
+    ("getServiceBacklog", "GET /services/stock/backlog", ""),
+    ("listBlockedKeys", "GET /services/stock/blocked-keys", ""),
+    ("getStats", "GET /stats?service=stock", ""),
+    ("pauseService", "PUT /services/orders/pause", ""),
+    ("resumeService", "PUT /services/stock/resume", ""),
+    ("retryService", "POST /services/stock/retry", ""),
+    ("getBreaker", "GET /circuit-breakers/stock", ""),
+    ("listBreakerEvents", "GET /circuit-breakers/stock/events", ""),
+    ("resetBreaker", "POST /circuit-breakers/stock/reset", ""),
+    ("setBreakerAuto", "POST /circuit-breakers/stock/auto", ""),
+    ("forceBreakerOpen", "POST /circuit-breakers/stock/force-open", REASON),
+    ("forceBreakerClosed", "POST /circuit-breakers/stock/force-close", REASON),
+    ("observeBreaker", "POST /circuit-breakers/stock/observe", REASON),
+    ("configureBreaker", "PUT /circuit-breakers/stock/config", BREAKER_CONFIG),
+    ("getTopic", "GET /topics/orders", ""),
+    ("getServiceAccess", "GET /services/stock/access", ""),
+    ("putServiceAccess", "PUT /services/stock/access", r#"{"senders": []}"#),
+    ("deleteServiceAccess", "DELETE /services/stock/access", ""),
+    ("getTopicAccess", "GET /topics/orders/access", ""),
+    ("putTopicAccess", "PUT /topics/orders/access", r#"{"senders": []}"#),
+    ("deleteTopicAccess", "DELETE /topics/orders/access", ""),
+];
+
+/// Any manager may read these. Each shows the text in the last column to that one alone.
+const MANAGED_LISTS: &[(&str, &str, &str)] = &[
+    ("listMessages", "GET /messages", "secret"),
+    ("getTimeline", "GET /timeline?correlation_id=order-7", "secret"),
+    ("listDeadLetters", "GET /dead-letters", "secret"),
+    ("groupDeadLetters", "GET /dead-letters/groups", "stock"),
+    ("listDeadLetterJobs", "GET /dead-letters/jobs", "stock"),
+    ("listMessageJobs", "GET /messages/jobs", "stock"),
+    ("listServices", "GET /services", "stock"),
+    ("listServiceHealth", "GET /services/health", "stock"),
+    ("listServiceStats", "GET /stats/services", "stock"),
+    ("listBreakers", "GET /circuit-breakers", "stock"),
+    ("listTopics", "GET /topics", "orders"),
+    ("listAccessRules", "GET /access", "stock"),
+    ("getOverview", "GET /overview", "stock"),
+];
+
+const TEAM: &[&str] = &["sto*", "orders"];
+const OTHER_TEAM: &[&str] = &["blog", "stock-*"];
+const REASON: &str = r#"{"reason": "repair"}"#;
+const BREAKER_CONFIG: &str = r#"{"failure_threshold": 9}"#;
+
 const SAGA: &str =
     r#"{"steps": [{"name": "a", "target_service": "stock", "action": {BODY}, "compensation": {BODY}}]}"#;
 const SCHEDULE: &str = r#"{"every_seconds": 60, "message": {MESSAGE}}"#;
@@ -107,6 +180,7 @@ impl World {
             (None, "POST /messages", r#"{"target_service": "NAME", BODY}"#),
             (None, "PUT /schedules/NAME", SCHEDULE),
             (Some("DEAD"), "POST /messages", r#"{MESSAGE, "metadata": {"correlation_id": "order-7"}}"#),
+            (Some("OPEN"), "POST /messages", r#"{MESSAGE}"#),
             (Some("HELD"), "POST /messages?hold=true", r#"{MESSAGE, "check": {"path": "/check"}}"#),
             (Some("TRANSACTION"), "POST /transactions", r#"{"metadata": {"note": "secret"}}"#),
             (Some("SAGA"), "POST /sagas", SAGA),
@@ -124,6 +198,27 @@ impl World {
         rule["subscribers"] = json!(["shop"]);
         world.harness.set_rule("topics/orders", &rule).await.expect(201);
         world
+    }
+
+    /// The same after a manager of the team has paused `stock`, and begun a job of each kind.
+    async fn managed() -> Self {
+        let world = Self::of("shop", "enforce").await;
+        for (line, body) in [
+            ("POST /dead-letters/jobs", r#"{"action": "replay", "filter": {"service": "stock"}}"#),
+            ("POST /messages/jobs", r#"{"action": "cancel", "filter": {"service": "stock"}}"#),
+            ("PUT /services/stock/pause", ""),
+        ] {
+            assert!(world.manage(&["stock"], line, body).await.status.is_success(), "{line}");
+        }
+        world
+    }
+
+    /// Calls with a token that has no scope.
+    async fn manage(&self, patterns: &[&str], line: &str, body: &str) -> TestResponse {
+        let claims = json!({"sub": format!("manager of {patterns:?}"), "exp": NOW_MS, "manages": patterns});
+        let token =
+            jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET)).unwrap();
+        self.harness.call(self.call(line, body).token(&token)).await
     }
 
     fn fill(&self, text: &str) -> String {
@@ -238,5 +333,111 @@ async fn a_revoked_token_is_refused_by_every_operation_that_needs_one() {
     for (_, method, path) in operations().into_iter().filter(|(id, ..)| !needs_no_token(id)) {
         let call = Call::new(method.parse().unwrap(), &path.replace(['{', '}'], ""));
         harness.call(call.token(&leaked)).await.rejected(code::REVOKED_TOKEN);
+    }
+}
+
+#[tokio::test]
+async fn a_manager_repairs_its_own_services_and_another_team_cannot() {
+    for (_, line, body) in MANAGED {
+        let world = World::managed().await;
+
+        let foreign = world.manage(OTHER_TEAM, line, body).await;
+        assert!(matches!(foreign.status.as_u16(), 403 | 404), "{line}: {}", foreign.text());
+
+        let own = world.manage(TEAM, line, body).await;
+        assert!(own.status.is_success(), "{line}: {}", own.text());
+    }
+}
+
+#[tokio::test]
+async fn lists_show_a_manager_only_its_own() {
+    let world = World::managed().await;
+
+    for (_, line, text) in MANAGED_LISTS {
+        for (team, is_shown) in [(TEAM, true), (OTHER_TEAM, false)] {
+            let response = world.manage(team, line, "").await.expect(200).text();
+            assert_eq!(response.contains(text), is_shown, "{team:?}: {line}: {response}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_other_operation_refuses_even_a_manager_of_everything() {
+    let world = World::managed().await;
+    let rows = [MANAGED, MANAGED_LISTS].concat().into_iter().map(|(id, ..)| id);
+    let allowed: BTreeSet<_> = rows.chain(["getSession", "signIn", "signOut"]).collect();
+
+    for (id, method, path) in operations().into_iter().filter(|(id, ..)| !allowed.contains(id.as_str())) {
+        let Some(path) = path.strip_prefix("/api/v1") else { continue };
+        let response = world.manage(&["*"], &format!("{method} {}", path.replace(['{', '}'], "")), "").await;
+        assert_eq!(response.status, 403, "{id}: {}", response.text());
+    }
+}
+
+#[tokio::test]
+async fn a_manager_neither_erases_nor_resends_nor_touches_held_messages_and_steps_of_sagas() {
+    let world = World::managed().await;
+    let step = json!({"saga": {"origin": {"id": world.fill("SAGA"), "step": "a", "phase": "action"}, "replies": "{}"}});
+    let open = world.fill("OPEN").parse().unwrap();
+    world.harness.fakes.store.records.lock().get_mut(&open).unwrap().message.extras =
+        serde_json::from_value(step).unwrap();
+
+    for (line, body) in [
+        ("POST /messages/jobs", r#"{"action": "erase", "filter": {"service": "stock"}}"#),
+        ("POST /messages/jobs", r#"{"action": "resend", "filter": {"ids": ["DEAD"]}}"#),
+        ("POST /messages/jobs", r#"{"action": "cancel", "filter": {"service": "stock", "ids": ["OPEN"]}}"#),
+        ("POST /dead-letters/jobs", r#"{"action": "replay", "dry_run": true, "filter": {}}"#),
+        ("DELETE /messages/OPEN", ""),
+        ("DELETE /messages/HELD", ""),
+        ("GET /stats", ""),
+    ] {
+        assert_eq!(world.manage(TEAM, line, body).await.status, 403, "{line} {body}");
+    }
+    assert!(!world.manage(TEAM, "GET /messages/HELD", "").await.expect(200).text().contains("secret"));
+}
+
+#[tokio::test]
+async fn a_manager_undoes_the_decision_of_a_teammate_but_not_that_of_an_operator() {
+    let job = r#"{"action": "discard", "filter": {"service": "stock"}}"#;
+    let configure = ("PUT /circuit-breakers/stock/config", BREAKER_CONFIG);
+
+    for ((line, body), (undo, undo_body)) in [
+        (("PUT /services/stock/pause", ""), ("PUT /services/stock/resume", "")),
+        (("PUT /services/orders/pause", ""), ("PUT /services/orders/pause", "")),
+        (("POST /circuit-breakers/stock/force-open", REASON), ("POST /circuit-breakers/stock/reset", "")),
+        (configure, configure),
+        (("POST /dead-letters/jobs", job), ("DELETE /dead-letters/jobs/3", "")),
+    ] {
+        let world = World::managed().await;
+        assert!(world.manage(&["*"], line, body).await.status.is_success(), "{line}");
+        world.manage(TEAM, undo, undo_body).await.expect(200);
+
+        let world = World::managed().await;
+        assert!(world.harness.call(world.call(line, body).admin()).await.status.is_success(), "{line}");
+        world.manage(TEAM, undo, undo_body).await.rejected(code::SCOPE);
+    }
+}
+
+#[tokio::test]
+async fn a_target_replays_its_own_dead_letters_unless_its_token_only_reads() {
+    let world = World::of("shop", "enforce").await;
+    let job = r#"{"action": "replay", "filter": {"service": "stock"}}"#;
+
+    for (line, body) in [("POST /dead-letters/DEAD/replay", ""), ("POST /dead-letters/jobs", job)] {
+        let call = |scope| world.harness.call(world.call(line, body).token(&token("stock", &[scope])));
+        call(Scope::MessagesRead).await.expect(403);
+        assert!(call(Scope::MessagesReceive).await.status.is_success(), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_an_enforced_rule_shuts_out_cannot_delete_the_topic() {
+    for (mode, caller, status) in
+        [("enforce", "blog", 403), ("report", "blog", 204), ("enforce", "shop", 204)]
+    {
+        let world = World::of("shop", mode).await;
+        let call = world.call("DELETE /topics/orders", "").token(&token(caller, &[Scope::TopicsManage]));
+
+        world.harness.call(call).await.expect(status);
     }
 }

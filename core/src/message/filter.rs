@@ -21,6 +21,8 @@ pub struct Filter {
     pub sender: Option<ServiceName>,
     /// Sender or target is this service: what a caller without the admin scope may see.
     pub visible_to: Option<ServiceName>,
+    /// The target is one of these, unless the message meets `visible_to`: what a manager may see.
+    pub managed: Option<Vec<ServiceName>>,
     /// Of this type.
     pub message_type: Option<Arc<str>>,
     /// With this correlation id in its metadata.
@@ -35,6 +37,15 @@ pub struct Filter {
     pub error: Option<Arc<str>>,
     /// Which messages come first.
     pub order: ListOrder,
+}
+
+impl Filter {
+    /// The targets of `visible_to` and `managed`; `None` if the caller sees all messages.
+    pub fn visible_targets(&self) -> Option<Vec<String>> {
+        let targets = self.visible_to.iter().chain(self.managed.iter().flatten());
+        (self.visible_to.is_some() || self.managed.is_some())
+            .then(|| targets.map(ToString::to_string).collect())
+    }
 }
 
 /// The order of a list.

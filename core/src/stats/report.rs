@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::AgedRelayReport;
-use super::{Counts, Flow};
+use super::{AgedRelayReport, Counts, Flow};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
 use crate::id::ServiceName;

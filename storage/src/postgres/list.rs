@@ -214,9 +214,10 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
             query.push(" AND ").push(column).push(" IS NOT DISTINCT FROM ").push_bind(wanted);
         }
     }
-    if let Some(name) = filter.visible_to.as_ref().map(ServiceName::as_str) {
-        query.push(" AND (m.sender_service = ").push_bind(name.to_owned());
-        query.push(" OR m.target_service = ").push_bind(name.to_owned()).push(")");
+    if let Some(targets) = filter.visible_targets() {
+        let sender = filter.visible_to.as_ref().map(ServiceName::to_string);
+        query.push(" AND (m.sender_service IS NOT DISTINCT FROM ").push_bind(sender);
+        query.push(" OR m.target_service = ANY (").push_bind(targets).push("))");
     }
     if let Some(reason) = filter.dead_reason {
         query.push(" AND m.dead_reason IS NOT DISTINCT FROM ").push_bind(reason.as_str());

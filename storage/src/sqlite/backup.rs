@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use hub_core::id::MessageId;
-use hub_core::id::ServiceName;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::job::HistoryRange;
 use hub_core::port::{AppliedMark, SnapshotReader};
 use hub_core::time::Timestamp;

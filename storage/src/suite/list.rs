@@ -122,10 +122,12 @@ pub(super) async fn filters(harness: &Harness) -> CaseResult {
                 && (filter.correlation_id.is_none() || filter.correlation_id == message.correlation_id)
                 && filter.created_after.is_none_or(|after| message.created_at >= after)
                 && filter.created_before.is_none_or(|before| message.created_at < before)
-                && filter
-                    .visible_to
-                    .as_ref()
-                    .is_none_or(|service| [&message.sender, &message.target].contains(&service))
+                && ((filter.visible_to.is_none() && filter.managed.is_none())
+                    || filter
+                        .visible_to
+                        .as_ref()
+                        .is_some_and(|service| [&message.sender, &message.target].contains(&service))
+                    || filter.managed.as_ref().is_some_and(|targets| targets.contains(&message.target)))
         });
         let wanted = newest_first(wanted.map(|(message, _)| message.id).collect());
         for limit in [2, 100] {
@@ -153,7 +155,11 @@ fn some_filters(start: hub_core::time::Timestamp) -> Result<Vec<Filter>, Failure
             let sender = Some(service("s-1")?);
             filters.push(Filter { status, target: target.clone(), sender, ..Filter::default() });
             let visible_to = Some(service("s-2")?);
-            filters.push(Filter { status, target, visible_to, ..Filter::default() });
+            let own = Filter { status, target, visible_to, ..Filter::default() };
+            let managed = Some(vec![service("t-2")?, service("unknown")?]);
+            filters.push(Filter { managed: managed.clone(), visible_to: None, ..own.clone() });
+            filters.push(Filter { managed, ..own.clone() });
+            filters.push(own);
         }
         filters.push(Filter { status, correlation_id: Some("c".into()), ..Filter::default() });
         filters.push(Filter { status, message_type: Some("y".into()), ..Filter::default() });

@@ -17,6 +17,7 @@ use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
+use crate::v1::label;
 
 const MAX_BODY_BYTES: usize = 256 << 10;
 
@@ -42,8 +43,9 @@ pub(super) async fn put(
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    change.caller.require(Scope::ClusterAdmin)?;
+    let reach = change.caller.reach(&[Scope::ClusterAdmin])?;
     let name = service_name(&name)?;
+    reach.require(&name)?;
     params.finish()?;
     reject_preconditions(&change.headers)?;
 
@@ -56,11 +58,18 @@ pub(super) async fn put(
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
     }
+    let old_label = state.access.0.get(&name).and_then(|old| old.label.as_deref());
+    let new_label = rule.label.as_deref().filter(|label| old_label != Some(label));
+    label::authorize(&hub, &change.caller, new_label, Scope::ClusterAdmin).await?;
 
     let command =
         Command::Access(AccessCommand::PutRule { name: name.clone(), rule: Arc::new(rule.clone()) });
-    let changed =
-        change.audited(&hub, "access.set", &name, change.propose(&hub, command, hub.deadline())).await?;
+    let work = async {
+        // First, so that the log has the rule even if the outcome stays unknown.
+        change.audit_details(&hub, "access.rule", &name, serde_json::json!(rule).to_string()).await;
+        change.propose(&hub, command, hub.deadline()).await
+    };
+    let changed = change.audited(&hub, "access.set", &name, work).await?;
 
     let label = rule.label.or_else(|| state.access.0.get(&name)?.label.clone());
     let status = if changed.reply == Reply::Changed(1) { StatusCode::CREATED } else { StatusCode::OK };
@@ -108,8 +117,9 @@ pub(super) async fn delete(
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    change.caller.require(Scope::ClusterAdmin)?;
+    let reach = change.caller.reach(&[Scope::ClusterAdmin])?;
     let name = service_name(&name)?;
+    reach.require(&name)?;
     change.require_path_only(&hub, params, body).await?;
     hub.require_formats_for_call(Formats::V0_4).await?;
 

@@ -51,13 +51,13 @@ pub(super) async fn list(
     caller: Caller,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    let reach = caller.reach(&READERS)?;
     let consistency = params.consistency();
     let pager = Pager::<ServiceName>::from_params(&mut params);
     params.finish()?;
 
     let control = read(&hub, consistency).await?;
-    let rules = control.state.access.0.range(pager.range());
+    let rules = control.state.access.0.range(pager.range()).filter(|(name, _)| reach.includes(name));
     let (items, next_cursor) = pager
         .take(rules.map(|(name, rule)| {
             (name, AccessRuleItem { name: name.clone(), rule: AccessRule::clone(rule) })
@@ -80,8 +80,9 @@ pub(super) async fn get(
     Path(name): Path<String>,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    let reach = caller.reach(&READERS)?;
     let name = service_name(&name)?;
+    reach.require(&name)?;
     let consistency = params.consistency();
     params.finish()?;
 

@@ -27,14 +27,17 @@ use crate::problem::Problem;
 use crate::v1::control::{
     ChangeRequest, set_etag, set_revision_headers, submit, unexpected_reply, write_audit_records,
 };
+use crate::v1::ownership::require_breaker_change;
 
 /// Longest reason in the audit log, in bytes.
 const MAX_REASON_BYTES: usize = 200;
 
 /// The service of a path, if the caller may operate breakers.
 pub(super) fn authorized_service(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
-    change.caller.require(Scope::BreakersAdmin)?;
-    service_name(name)
+    let reach = change.caller.reach(&[Scope::BreakersAdmin])?;
+    let service = service_name(name)?;
+    reach.require(&service)?;
+    Ok(service)
 }
 
 /// The operator, the reason, and the expected epoch.
@@ -47,7 +50,11 @@ pub(super) fn breaker_override(
     let expected = if_match(&change.headers)?;
     let if_epoch =
         expected.and_then(|expected| expected.pick(Some(record(&hub.view.current(), service).epoch)));
-    Ok(BreakerOverride { actor: change.actor(), reason: reason.map(Arc::from), if_epoch })
+    Ok(BreakerOverride {
+        actor: change.decided_by(Scope::BreakersAdmin),
+        reason: reason.map(Arc::from),
+        if_epoch,
+    })
 }
 
 /// Proposes the change and shows the breaker after it.
@@ -55,9 +62,20 @@ pub(super) async fn propose(
     hub: &Hub,
     change: &ChangeRequest,
     service: ServiceName,
-    request: BreakerOverride,
+    mut request: BreakerOverride,
     what: BreakerChange,
 ) -> Result<Response, Problem> {
+    if !change.caller.0.has_scope(Scope::BreakersAdmin) {
+        let current = record(&hub.read_control(true, hub.deadline()).await?, &service);
+        require_breaker_change(&current, &what)?;
+        // An operator may decide before this command applies, which begins a later epoch.
+        request.if_epoch = Some(
+            request
+                .if_epoch
+                .map_or(current.epoch, |epoch| if epoch > current.epoch { u64::MAX } else { epoch }),
+        );
+    }
+
     change.set_resource(&service);
     let command = BreakerCommand::Override { service: service.clone(), request, change: what };
     let changed = change.propose(hub, Command::Breaker(command), hub.deadline()).await?;

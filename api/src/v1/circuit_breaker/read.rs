@@ -60,7 +60,7 @@ pub(super) async fn list(
     caller: Caller,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    let reach = caller.reach(&READERS)?;
     let consistency = params.consistency();
     let wanted_state = state_filter(&mut params);
     let page = ServicePager::from_params(&mut params);
@@ -72,7 +72,8 @@ pub(super) async fn list(
     let (items, next_cursor) = page.page(state, |service| {
         let record = record(state, &service.name);
         let fits = wanted_state.is_none_or(|wanted_state| StateView::from(record.state()) == wanted_state);
-        (fits && service.is_pushed()).then(|| BreakerView::new(&service.name, &record, state, now))
+        (fits && reach.includes(&service.name) && service.is_pushed())
+            .then(|| BreakerView::new(&service.name, &record, state, now))
     });
     Ok(control_read.respond(&hub, Json(BreakerPage { items, next_cursor })))
 }
@@ -86,7 +87,7 @@ async fn find_breaker(
 ) -> Result<(ControlRead, ServiceName, Arc<Record>), Problem> {
     let name = service_name(name)?;
     if !(caller.0.has_scope(Scope::ServicesRegister) && caller.0.is_service(&name)) {
-        caller.require_any(&READERS)?;
+        caller.reach(&READERS)?.require(&name)?;
     }
     let consistency = params.consistency();
     params.finish()?;

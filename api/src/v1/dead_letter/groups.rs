@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hub_core::access::Scope;
 use hub_core::delivery::DeadReason;
-use hub_core::id::MessageId;
-use hub_core::message::{DeadGroup, DeadGroups};
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::message::{DeadGroup, DeadGroups, Filter};
+use hub_core::port::StoreError;
 use hub_core::target_reason::NONE;
 use hub_core::time::Timestamp;
 use serde::Serialize;
@@ -17,10 +19,12 @@ use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
-use crate::v1::message::{NAME, visible_to};
+use crate::v1::message::{NAME, visible_messages};
 
 /// Limit on the dead letters counted, which bounds the time a response takes.
 const MAX_COUNTED: u32 = 10_000;
+/// How many targets of a manager are read at a time.
+const CONCURRENT_READS: usize = 2;
 
 /// Dead letters, grouped.
 #[derive(Debug, Serialize, ToSchema)]
@@ -159,10 +163,10 @@ pub(super) async fn groups(
     caller: Caller,
     mut params: Params,
 ) -> Result<Json<DeadLetterGroups>, Problem> {
-    let visible_to = visible_to(&caller)?;
+    let Filter { visible_to, managed, .. } = visible_messages(&hub, &caller).await?;
     let service = params.parsed("service", NAME);
     params.finish()?;
-    let groups = hub.store.dead_groups(service.as_ref(), visible_to.as_ref(), MAX_COUNTED);
+    let groups = read_groups(&hub, service.as_ref(), visible_to.as_ref(), managed);
     let mut found = hub.store_call(hub.deadline(), groups).await.map_err(read_problem)?;
 
     let shows_reasons = may_read_reasons(&caller);
@@ -173,7 +177,9 @@ pub(super) async fn groups(
 
     // The store cannot tell the caller's service from a topic of that name.
     let is_visible = |group: &DeadGroup| {
-        visible_to.as_ref() != Some(&group.target) || caller.0.is_target(&group.target, group.example.time())
+        visible_to.as_ref() != Some(&group.target)
+            || caller.0.manages(&group.target)
+            || caller.0.is_target(&group.target, group.example.time())
     };
     let items = found
         .groups
@@ -182,4 +188,27 @@ pub(super) async fn groups(
         .map(|group| DeadLetterGroup::new(group, shows_reasons))
         .collect();
     Ok(Json(DeadLetterGroups { items, complete: found.complete }))
+}
+
+/// Reads each managed target by itself, so that the dead letters of other teams hide none of its own.
+async fn read_groups(
+    hub: &Hub,
+    service: Option<&ServiceName>,
+    own: Option<&ServiceName>,
+    managed: Option<Vec<ServiceName>>,
+) -> Result<DeadGroups, StoreError> {
+    let Some(mut managed) = managed else { return hub.store.dead_groups(service, own, MAX_COUNTED).await };
+    managed.retain(|target| service.is_none_or(|service| service == target));
+
+    let reads: Vec<_> =
+        managed.iter().map(|target| hub.store.dead_groups(Some(target), None, MAX_COUNTED)).collect();
+    let mut parts: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+    if own.is_some() {
+        let mut others = hub.store.dead_groups(service, own, MAX_COUNTED).await?;
+        others.groups.retain(|group| !managed.contains(&group.target));
+        parts.push(others);
+    }
+
+    let complete = parts.iter().all(|part| part.complete);
+    Ok(DeadGroups::new(parts.into_iter().flat_map(|part| part.groups).collect(), complete))
 }

@@ -10,18 +10,17 @@ mod view;
 
 use std::sync::Arc;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-pub(crate) use preview::{exceeded_history, find_matches};
-pub use view::{JobExclusion, JobPage, JobPreview, JobView};
-
+use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::job::{Action, Job, JobId};
+pub(crate) use preview::{exceeded_history, find_matches};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+pub use view::{JobExclusion, JobPage, JobPreview, JobView};
 
-use crate::problem::Problem;
-
+use crate::extract::Caller;
 use crate::hub::Hub;
+use crate::problem::Problem;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
@@ -43,6 +42,15 @@ enum JobKind {
 }
 
 impl JobKind {
+    /// Refuses a caller that can have no job of this kind.
+    fn require_access(self, caller: &Caller) -> Result<(), Problem> {
+        let action = match self {
+            Self::DeadLetters => Action::Replay,
+            Self::Messages => Action::Cancel,
+        };
+        if caller.repairs_any(action) { Ok(()) } else { caller.require(Scope::MessagesAdmin) }
+    }
+
     /// The path of its jobs, without the prefix of the API.
     const fn path(self) -> &'static str {
         match self {

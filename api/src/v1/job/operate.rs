@@ -10,18 +10,22 @@ use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::control::{Command, JobCommand, Refusal, Reply};
+use hub_core::error::code;
 use hub_core::job::{Action, Job, JobSpec};
+use hub_core::port::Consistency;
 use hub_types::job::JobInput;
 
 use super::parse::{Requester, job_spec};
 use super::preview::preview;
 use super::{JobKind, JobPreview, JobView, job_id};
-use crate::extract::{Params, read_body, reject_preconditions};
+use crate::extract::{Caller, Params, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::control::{ChangeRequest, ChangeResult, unexpected_reply};
+use crate::v1::message::find;
+use crate::v1::ownership::require_manager_decision;
 
 /// Largest body: a thousand ids, and white space.
 const MAX_BODY: usize = 128 << 10;
@@ -94,13 +98,17 @@ async fn begin(
     body: Body,
     kind: JobKind,
 ) -> Result<Response, Problem> {
-    change.caller.require(Scope::MessagesAdmin)?;
+    kind.require_access(&change.caller)?;
     params.finish()?;
     reject_preconditions(&change.headers)?;
     let body = read_body(hub, &change.headers, body, MAX_BODY, false).await?;
     let requested_at = hub.clock.now();
-    let requester = Requester { by: change.actor(), reason: change.comment(), requested_at };
+    let requester =
+        Requester { by: change.decided_by(Scope::MessagesAdmin), reason: change.comment(), requested_at };
     let (mut spec, is_dry) = job_spec(&body.bytes, kind, requester)?;
+    if !change.caller.0.has_scope(Scope::MessagesAdmin) {
+        authorize_repair(hub, &change.caller, &spec).await?;
+    }
 
     if let Some(target) = spec.selector.target.as_ref().filter(|_| spec.action == Action::Erase) {
         let state = hub.read_control(true, hub.deadline()).await?;
@@ -122,6 +130,28 @@ async fn begin(
     let location = format!("{PREFIX}/{}/{}", kind.path(), job.id);
     let headers: [(HeaderName, String); 1] = [(LOCATION, location)];
     Ok((StatusCode::ACCEPTED, headers, Json(JobView::from(&*job))).into_response())
+}
+
+/// Requires the job of a caller who is no operator to take only messages that the caller may repair.
+async fn authorize_repair(hub: &Hub, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
+    let refusal = || {
+        let detail = "without the scope messages:admin, a job must name a service or ids of the token's own, and can only replay, \
+                      discard, or cancel what is neither held nor the step of a saga";
+        Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin)
+    };
+    if spec.selector.ids.is_empty() && !caller.may_run(spec) {
+        return Err(refusal());
+    }
+
+    let deadline = hub.long_deadline();
+    for (index, id) in spec.selector.ids.iter().enumerate() {
+        // After one fresh read, this node has all of them.
+        let consistency = if index == 0 { Consistency::Linearizable } else { Consistency::Stale };
+        if !caller.may_repair(spec.action, &find(hub, caller, *id, consistency, deadline).await?) {
+            return Err(refusal());
+        }
+    }
+    caller.require_room_for_job(&hub.view.current())
 }
 
 /// The name of the action in the audit log.
@@ -204,11 +234,19 @@ async fn stop(
     body: Body,
     kind: JobKind,
 ) -> Result<Json<JobView>, Problem> {
-    change.caller.require(Scope::MessagesAdmin)?;
+    kind.require_access(&change.caller)?;
     change.require_path_only(hub, params, body).await?;
     let id = job_id(id)?;
     let state = hub.read_control(true, hub.deadline()).await?;
-    state.jobs.get(id).filter(|job| kind.includes(job)).ok_or(Refusal::NoJob)?;
+    let job = state
+        .jobs
+        .get(id)
+        .filter(|job| kind.includes(job) && change.caller.can_see_job(job))
+        .ok_or(Refusal::NoJob)?;
+    if !change.caller.0.has_scope(Scope::MessagesAdmin) {
+        require_manager_decision(Some(&job.spec.by), "this job", Scope::MessagesAdmin)?;
+    }
+
     let by = change.actor();
     let at = hub.clock.now();
     let command = Command::Job(JobCommand::Stop { job: id, by, at });

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use hub_core::access::Scope;
 use hub_core::control::Refusal;
 
 use super::{JobKind, JobPage, JobView, job_id};
@@ -54,11 +53,17 @@ pub(super) async fn list_of_messages(
 }
 
 async fn list(hub: &Hub, caller: &Caller, mut params: Params, kind: JobKind) -> Result<Response, Problem> {
-    caller.require(Scope::MessagesAdmin)?;
+    kind.require_access(caller)?;
     let consistency = params.consistency();
     params.finish()?;
     let control_read = read(hub, consistency).await?;
-    let jobs = control_read.state.jobs.all().values().rev().filter(|job| kind.includes(job));
+    let jobs = control_read
+        .state
+        .jobs
+        .all()
+        .values()
+        .rev()
+        .filter(|job| kind.includes(job) && caller.can_see_job(job));
     let items = jobs.map(|job| JobView::from(&**job)).collect();
     Ok(control_read.respond(hub, Json(JobPage { items })))
 }
@@ -112,11 +117,16 @@ async fn get(
     mut params: Params,
     kind: JobKind,
 ) -> Result<Response, Problem> {
-    caller.require(Scope::MessagesAdmin)?;
+    kind.require_access(caller)?;
     let consistency = params.consistency();
     params.finish()?;
     let id = job_id(id)?;
     let control_read = read(hub, consistency).await?;
-    let job = control_read.state.jobs.get(id).filter(|job| kind.includes(job)).ok_or(Refusal::NoJob)?;
+    let job = control_read
+        .state
+        .jobs
+        .get(id)
+        .filter(|job| kind.includes(job) && caller.can_see_job(job))
+        .ok_or(Refusal::NoJob)?;
     Ok(control_read.respond(hub, Json(JobView::from(&**job))))
 }

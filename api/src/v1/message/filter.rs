@@ -6,6 +6,8 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, Filter, Status, is_ordering_key};
 
 use crate::extract::{Caller, Params, one_of};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
 /// Scopes that allow reading messages. The last two show those of all services; [`Scope::MessagesTrack`] hides their contents.
@@ -37,8 +39,8 @@ impl ListQuery {
             return Err(invalid("must be 1 to 128 characters, none of them a control character"));
         }
 
-        let has_others =
-            Filter { target: None, visible_to: None, ..self.filter.clone() } != Filter::default();
+        let has_others = Filter { target: None, visible_to: None, managed: None, ..self.filter.clone() }
+            != Filter::default();
         if has_others && !history {
             return Err(invalid("allows other filters only with `history`"));
         }
@@ -47,13 +49,14 @@ impl ListQuery {
 }
 
 /// Reads the query of a list. `target` is the name of the parameter for the target; dead letters have no `status`.
-pub(crate) fn list_query(
+pub(crate) async fn list_query(
+    hub: &Hub,
     mut params: Params,
     caller: &Caller,
     target: &str,
     status: Option<Status>,
 ) -> Result<ListQuery, Problem> {
-    let visible_to = visible_to(caller)?;
+    let visible = visible_messages(hub, caller).await?;
     const TIME: &str = "a time as in 2026-11-23T08:55:00Z";
     let filter = Filter {
         status: match status {
@@ -62,12 +65,11 @@ pub(crate) fn list_query(
         },
         target: params.parsed(target, NAME),
         sender: params.parsed("sender_service", NAME),
-        visible_to,
         message_type: label(&mut params, "message_type"),
         correlation_id: label(&mut params, "correlation_id"),
         created_after: params.parsed("created_after", TIME),
         created_before: params.parsed("created_before", TIME),
-        ..Filter::default()
+        ..visible
     };
     let after = params.parsed::<MessageId>("cursor", "the `next_cursor` of the previous page").map(Cursor);
     let limit = params.number("limit", 1, MAX_LIMIT).unwrap_or(DEFAULT_LIMIT);
@@ -75,17 +77,25 @@ pub(crate) fn list_query(
     Ok(ListQuery { filter, after, limit })
 }
 
-/// The service whose messages the caller may list; `None` if it may list all.
-pub(crate) fn visible_to(caller: &Caller) -> Result<Option<ServiceName>, Problem> {
-    caller.require_any(&READERS)?;
+/// The filter for all messages that the caller may list.
+pub(crate) async fn visible_messages(hub: &Hub, caller: &Caller) -> Result<Filter, Problem> {
+    caller.reach(&READERS)?;
     if caller.can_see_all() {
-        return Ok(None);
+        return Ok(Filter::default());
     }
+
+    let visible_to = caller.0.service.clone().filter(|_| caller.0.has_scope(Scope::MessagesRead));
+    if caller.is_manager() {
+        let backlogs = hub.store_call(hub.deadline(), hub.store.backlogs()).await.map_err(read_problem)?;
+        let managed = caller.managed_targets(&hub.view.current(), &backlogs).into_iter().collect();
+        return Ok(Filter { visible_to, managed: Some(managed), ..Filter::default() });
+    }
+
     let nobody = || {
         let detail = "the token speaks for no service, so it needs the scope messages:admin";
         Problem::new(code::FOREIGN_SERVICE, detail).required_scope(Scope::MessagesAdmin)
     };
-    caller.0.service.clone().ok_or_else(nobody).map(Some)
+    Ok(Filter { visible_to: Some(visible_to.ok_or_else(nobody)?), ..Filter::default() })
 }
 
 /// Takes a type or a correlation id.

@@ -13,21 +13,18 @@ mod waiting;
 
 use std::sync::Arc;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
-
-pub use super::admission::AcceptedView;
 pub use batch::{BatchInput, BatchItem, BatchView};
+pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_messages};
 pub use hub_types::message::{AttemptView, MessagePage, MessageView, WaitingFor};
-pub use view::{CancelledView, HeldView};
-
-pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};
-
-pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_to};
 pub(super) use read::{authorize_change, conflict, find, no_message, show};
 pub(super) use search::search;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+pub use view::{CancelledView, HeldView};
 pub(super) use view::{page_response, preview_response};
+pub(super) use waiting::{breaker_blocker, forced_open, service_blocker};
 
+pub use super::admission::AcceptedView;
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

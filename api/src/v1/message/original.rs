@@ -3,8 +3,7 @@
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
-use hub_core::message::Derivation;
-use hub_core::message::{Message, NewMessage, Record};
+use hub_core::message::{Derivation, Message, NewMessage, Record};
 use hub_core::port::{Consistency, KeyUse};
 use hub_types::resend::ResendError;
 

@@ -11,6 +11,7 @@ use hub_core::access::Scope;
 use hub_core::control;
 use hub_core::error::code;
 use hub_core::id::{MessageId, NodeId};
+use hub_core::job::Action;
 use hub_core::message::{HoldKind, Record, Status};
 use hub_core::port::{CancelOutcome, Consistency, is_cacheable};
 use hub_core::time::Timestamp;
@@ -56,28 +57,38 @@ fn require_visible(caller: &Caller, found: Option<Record>) -> Result<Record, Pro
     found.filter(|record| caller.can_see(&record.message)).ok_or_else(no_message)
 }
 
-/// The id of a message that the caller may change as its sender or as an administrator, in a call that needs only a path.
+/// Requires the right to do this to a message: as an operator, as its sender, or for its target.
 pub(crate) async fn authorize_change(
     hub: &Hub,
     change: &ChangeRequest,
+    action: Action,
     id: &str,
     params: Params,
     body: Body,
 ) -> Result<MessageId, Problem> {
     let caller = &change.caller;
-    caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
+    if !caller.repairs_any(action) {
+        caller.require_any(&[Scope::MessagesSend, Scope::MessagesAdmin])?;
+    }
     change.require_path_only(hub, params, body).await?;
     let id = message_id(id)?;
     if !caller.0.has_scope(Scope::MessagesAdmin) {
         let record = find(hub, caller, id, Consistency::Linearizable, hub.deadline()).await?;
-        caller.require_sender(&record.message.sender)?;
+        if !caller.may_repair(action, &record) && !caller.0.may_send_as(&record.message.sender) {
+            if caller.0.manages(&record.message.target) {
+                let detail = "a manager cannot cancel a held message, or the step of a saga: that needs the scope messages:admin";
+                return Err(Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin));
+            }
+            caller.require(Scope::MessagesSend)?;
+            caller.require_sender(&record.message.sender)?;
+        }
     }
     Ok(id)
 }
 
 /// Whether the caller sent this message, which it may change. Only administrators may change those of others.
 async fn is_sender(hub: &Hub, caller: &Caller, id: MessageId) -> bool {
-    if !caller.0.has_scope(Scope::MessagesAdmin) {
+    if !caller.0.has_scope(Scope::MessagesAdmin) && !caller.is_manager() {
         return true;
     }
     let found = find(hub, caller, id, Consistency::Linearizable, hub.deadline()).await;
@@ -126,7 +137,7 @@ pub(super) async fn get(
     half_close: HalfClose,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    caller.reach(&READERS)?;
     let consistency = params.consistency();
     let wait = params.number("wait", 0, MAX_WAIT_SECONDS).unwrap_or(0);
     params.finish()?;
@@ -323,7 +334,7 @@ pub(super) async fn list(
     if history && ordering_key.is_none() {
         params.invalid("`history` needs `ordering_key`");
     }
-    let query = list_query(params, &caller, "target_service", None)?;
+    let query = list_query(&hub, params, &caller, "target_service", None).await?;
     let key = ordering_key.as_deref();
     let target = key.map(|key| query.key_target(key, history)).transpose()?;
 
@@ -364,7 +375,7 @@ pub(super) async fn cancel(
     params: Params,
     body: Body,
 ) -> Result<Json<CancelledView>, Problem> {
-    let id = authorize_change(&hub, &change, &id, params, body).await?;
+    let id = authorize_change(&hub, &change, Action::Cancel, &id, params, body).await?;
     let is_own = is_sender(&hub, &change.caller, id).await;
     let work = async {
         let deadline = hub.deadline();

@@ -12,8 +12,7 @@ use hub_core::message::{self, BlockedKeyCount};
 use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
 use hub_core::schedule::Run;
-use hub_core::stats::Bottlenecks;
-use hub_core::stats::Outboxes;
+use hub_core::stats::{Bottlenecks, Outboxes};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{self, TransactionId};
 use hub_types::command;
@@ -22,10 +21,10 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
+use crate::v1::ownership::Reach;
 use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
-use crate::v1::stats::OutboxView;
-use crate::v1::stats::{LimitedBy, Polls};
+use crate::v1::stats::{LimitedBy, OutboxView, Polls};
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
@@ -107,6 +106,14 @@ impl Finding {
             action: found.action,
             until: found.until,
             ..Self::new(found.reason, severity, found.explanation, "")
+        }
+    }
+
+    /// A manager sees the findings about its services, and those that stop every service.
+    pub(super) fn is_within(&self, reach: Reach<'_>) -> bool {
+        match &self.service {
+            Some(service) => reach.includes(service),
+            None => reach.is_all() || matches!(&*self.kind, "no_leader" | "cluster_resume"),
         }
     }
 

@@ -102,12 +102,16 @@ impl MessageCounts {
     responses((status = 200, description = "The overview.", body = OverviewView)),
 )]
 async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -> Result<Response, Problem> {
-    caller.require_any(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?;
+    let reach = caller.reach(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?;
     params.finish()?;
     // It has to answer while there is no leader, and while the message store does not answer.
     let control = read(&hub, Consistency::Stale).await?;
     let mut readiness = hub.cluster.readiness();
-    let stored = read_backlogs(&hub).await.inspect_err(|error| add_store_failure(&mut readiness, error)).ok();
+    let mut stored =
+        read_backlogs(&hub).await.inspect_err(|error| add_store_failure(&mut readiness, error)).ok();
+    if let Some((backlogs, _)) = &mut stored {
+        backlogs.retain(|name, _| reach.includes(name));
+    }
     let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
     let (backlogs, waits) = stored.unwrap_or_default();
     let cluster = hub.cluster.status();
@@ -137,15 +141,16 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         findings.extend(backlog_full_finding(name, backlog, waits.get(name).copied(), &limits));
     }
 
+    findings.retain(|finding| finding.is_within(reach));
     sort(&mut findings);
     let findings_total = findings.len();
     findings.truncate(MAX_FINDINGS);
     let view = OverviewView {
         findings,
         findings_total,
-        services: control.state.services.len(),
+        services: control.state.services.keys().filter(|name| reach.includes(name)).count(),
         messages,
-        minutes: hub.traffic.minutes(),
+        minutes: if reach.is_all() { hub.traffic.minutes() } else { Vec::new() },
     };
     Ok(control.respond(&hub, Json(view)))
 }

@@ -95,10 +95,11 @@ pub(super) async fn list(
     params: Params,
 ) -> Result<Json<BlockedKeyList>, Problem> {
     // Keys are part of the messages.
-    caller.require_any(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
+    caller.reach(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
     let name = service_name(&name)?;
-    if !caller.0.is_target(&name, hub.clock.now()) && !caller.can_see_all() {
-        caller.require(Scope::MessagesTrack)?;
+    let reads_own = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_target(&name, hub.clock.now());
+    if !reads_own && !caller.can_see_all() {
+        caller.reach(&[Scope::MessagesTrack])?.require(&name)?;
     }
     params.finish()?;
 

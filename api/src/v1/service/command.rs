@@ -1,7 +1,7 @@
 //! Proposes changes and removals of a registered service: with the caller's authority, at an expected revision, and with a record
 //! in the audit log.
 //!
-//! A caller without `cluster:admin` is the service itself. The audit log records what a service does for itself only if that
+//! A caller without `cluster:admin` is the service itself, or a manager who pauses or resumes it. The audit log records what a service does for itself only if that
 //! concerns an operator's decision.
 
 use std::future::Future;
@@ -16,6 +16,7 @@ use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, no_service};
 use crate::v1::name_use;
+use crate::v1::ownership::require_manager_decision;
 
 /// A request about one service, from a caller that may change it.
 pub(super) struct ServiceRequest<'a> {
@@ -34,6 +35,11 @@ impl ServiceRequest<'_> {
         wanted: ServiceChange,
     ) -> Result<ChangeResult, Problem> {
         let service = self.service;
+        let is_pause = matches!(wanted, ServiceChange::Pause { .. } | ServiceChange::SetPaused { .. });
+        if is_pause && !self.is_operator() && self.change.caller.0.manages(service) {
+            return self.propose(action, service.to_string(), true, self.manager_command(wanted)).await;
+        }
+
         let own = self.state_if_own().await?;
         let concerns_decision =
             own.as_ref().is_some_and(|state| affects_operator_decision(state, service, &wanted));
@@ -85,11 +91,25 @@ impl ServiceRequest<'_> {
         self.propose("service.remove", service.to_string(), own.is_none() || concerns_decision, command).await
     }
 
+    /// The command has an operator's authority, so it applies only at the revision that was checked here.
+    async fn manager_command(&self, change: ServiceChange) -> Result<Command, Problem> {
+        let state = self.hub.read_control(true, self.hub.deadline()).await?;
+        let current = state.services.get(self.service).ok_or_else(|| no_service(self.service))?.revision;
+        if let Some(pause) = state.operator_pause(self.service) {
+            require_manager_decision(Some(&pause.by), "the pause", Scope::ClusterAdmin)?;
+        }
+
+        if self.revisions().is_some_and(|expected| !expected.contains(&current)) {
+            return Err(Refusal::Revision { current }.into());
+        }
+        Ok(Command::ChangeAt { service: self.service.clone(), revisions: vec![current], change })
+    }
+
     fn is_operator(&self) -> bool {
         self.change.caller.0.has_scope(Scope::ClusterAdmin)
     }
 
-    /// The current control state, if the caller is the service itself.
+    /// The current control state, if the caller is the service itself, or a manager who pauses or resumes it.
     async fn state_if_own(&self) -> Result<Option<State>, Problem> {
         if !self.change.caller.0.is_service(self.service) {
             return Ok(None);

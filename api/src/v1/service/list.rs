@@ -34,7 +34,7 @@ fn may_read(caller: &Caller, service: &ServiceName) -> Result<(), Problem> {
     if caller.0.has_scope(Scope::ServicesRegister) && caller.0.is_service(service) {
         Ok(())
     } else {
-        caller.require_any(&READERS)
+        caller.reach(&READERS)?.require(service)
     }
 }
 
@@ -95,15 +95,16 @@ async fn page<T>(
     mut params: Params,
     show: impl Fn(&Service, &control::State) -> T,
 ) -> Result<(ControlRead, Vec<T>, Option<String>), Problem> {
-    caller.require_any(&READERS)?;
+    let reach = caller.reach(&READERS)?;
     let consistency = params.consistency();
     let filter = Filter::from_params(&mut params);
     let page = ServicePager::from_params(&mut params);
     params.finish()?;
     let control_read = read(hub, consistency).await?;
     let state = &control_read.state;
-    let (items, next) =
-        page.page(state, |service| filter.matches(service, state).then(|| show(service, state)));
+    let (items, next) = page.page(state, |service| {
+        (reach.includes(&service.name) && filter.matches(service, state)).then(|| show(service, state))
+    });
     Ok((control_read, items, next))
 }
 
@@ -250,7 +251,7 @@ pub(super) async fn backlog(
 ) -> Result<Response, Problem> {
     let name = service_name(&name)?;
     if !(caller.0.has_scope(Scope::MessagesRead) && caller.0.is_target(&name, hub.clock.now())) {
-        caller.require_any(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?;
+        caller.reach(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?.require(&name)?;
     }
     params.finish()?;
     let deadline = hub.deadline();

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, ServiceChange};
 use hub_core::id::ServiceName;
 use hub_core::port::RetryScope;
@@ -15,7 +16,7 @@ use hub_types::service::MaintenanceInput;
 use super::change::{authorized_service, if_match_only, instance_id, set_change_headers};
 use super::command::ServiceRequest;
 use super::view::ServiceView;
-use crate::extract::{Params, if_match, read_body};
+use crate::extract::{Params, if_match, read_body, service_name};
 use crate::hub::Hub;
 use crate::json;
 use crate::parameters::ReasonHeader;
@@ -77,6 +78,17 @@ pub(super) async fn resume(
     set_paused(&hub, &change, &name, params, body, false).await
 }
 
+fn own_or_managed_service(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
+    match authorized_service(change, name) {
+        Err(_) if change.caller.is_manager() => {
+            let service = service_name(name)?;
+            change.caller.reach(&[Scope::ClusterAdmin])?.require(&service)?;
+            Ok(service)
+        }
+        result => result,
+    }
+}
+
 async fn set_paused(
     hub: &Hub,
     change: &ChangeRequest,
@@ -85,10 +97,10 @@ async fn set_paused(
     body: Body,
     paused: bool,
 ) -> Result<Response, Problem> {
-    let service = authorized_service(change, name)?;
+    let service = own_or_managed_service(change, name)?;
     let expected = if_match_only(hub, change, params, body).await?;
     let pause = if paused && hub.writes_formats(Formats::V0_2, hub.deadline()).await? {
-        ServiceChange::Pause { by: change.actor(), comment: change.comment() }
+        ServiceChange::Pause { by: change.decided_by(Scope::ClusterAdmin), comment: change.comment() }
     } else {
         ServiceChange::SetPaused { paused }
     };
@@ -129,7 +141,7 @@ pub(super) async fn retry(
     params: Params,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    let service = authorized_service(&change, &name)?;
+    let service = own_or_managed_service(&change, &name)?;
     change.require_path_only(&hub, params, body).await?;
     hub.require_formats_for_call(Formats::V0_5).await?;
 

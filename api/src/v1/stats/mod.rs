@@ -86,12 +86,21 @@ async fn stats(
     caller: Caller,
     mut params: Params,
 ) -> Result<Json<StatsView>, Problem> {
-    caller.require_any(&[Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin])?;
+    const READERS: [Scope; 3] = [Scope::ServicesRead, Scope::MessagesAdmin, Scope::ClusterAdmin];
+    let reach = caller.reach(&READERS)?;
     let range = range(&mut params);
     let service = params.parsed("service", NAME);
     params.finish()?;
+    match &service {
+        Some(service) => reach.require(service)?,
+        // The series are those of all targets then.
+        None => caller.require_any(&READERS)?,
+    }
     let snapshot = Snapshot::read(&hub, range, service.clone()).await;
     let mut flows = flows::ranked(&snapshot, service.as_ref());
+    flows.retain(|flow| reach.includes(&flow.target));
+    let mut denials = flows::denials(&snapshot, service.as_ref());
+    denials.retain(|count| reach.includes(&count.denial.target));
     let flows_total = flows.len();
     flows.truncate(MAX_FLOWS);
     let names: BTreeSet<_> =
@@ -101,10 +110,14 @@ async fn stats(
     Ok(Json(StatsView {
         traffic: snapshot.traffic(&total),
         series: snapshot.series(),
-        services: names.into_iter().map(|name| snapshot.service(name)).collect(),
+        services: names
+            .into_iter()
+            .filter(|name| reach.includes(name))
+            .map(|name| snapshot.service(name))
+            .collect(),
         flows,
         flows_total,
-        denials: flows::denials(&snapshot, service.as_ref()),
+        denials,
         coverage: snapshot.coverage,
     }))
 }
@@ -132,7 +145,7 @@ async fn services(
     caller: Caller,
     mut params: Params,
 ) -> Result<Json<ServiceStatsPage>, Problem> {
-    caller.require_any(&[Scope::ServicesRead, Scope::ClusterAdmin])?;
+    let reach = caller.reach(&[Scope::ServicesRead, Scope::ClusterAdmin])?;
     let range = range(&mut params);
     let sort_key = choice(&mut params, "sort", SORT_KEYS);
     let filter = ServiceFilter::from_params(&mut params);
@@ -140,8 +153,11 @@ async fn services(
     let offset: usize = params.parsed("cursor", "the `next_cursor` of the previous page").unwrap_or(0);
     params.finish()?;
     let snapshot = Snapshot::read(&hub, range, None).await;
-    let matching =
-        snapshot.state.services.values().filter(|service| filter.matches(service, &snapshot.state));
+    let matching = snapshot
+        .state
+        .services
+        .values()
+        .filter(|service| reach.includes(&service.name) && filter.matches(service, &snapshot.state));
     let mut all: Vec<ServiceStats> = matching.map(|service| snapshot.service(&service.name)).collect();
     all.sort_by(|one, other| sort_key(other).total_cmp(&sort_key(one)));
     let end = offset.saturating_add(limit);

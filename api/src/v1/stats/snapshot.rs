@@ -8,13 +8,11 @@ use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::registry::CheckKind;
-use hub_core::stats::Outboxes;
-use hub_core::stats::{Counts, FlowCounts, NodeReport, Query, Range, Report, Step};
+use hub_core::stats::{Counts, FlowCounts, NodeReport, Outboxes, Query, Range, Report, Step};
 
-use super::LimitedBy;
 use super::polls::Polls;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
-use super::{OutboxView, current};
+use super::{LimitedBy, OutboxView, current};
 use crate::hub::Hub;
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::overview::{BacklogsAndWaits, Severity, read_backlogs};

@@ -9,8 +9,7 @@ use hub_types::access::{AccessMode, DenialCount};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::LimitedBy;
-use super::OutboxView;
+use super::{LimitedBy, OutboxView};
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::overview::Severity;
 use crate::v1::service::ServiceStatus;

@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 
 use self::transactions::FoundTransactions;
 use self::view::{TimelineView, entries};
-use super::message::{ListQuery, MAX_LIMIT, label, preview_response, search, visible_to};
+use super::message::{ListQuery, MAX_LIMIT, label, preview_response, search, visible_messages};
 use super::transaction_lookup::SCOPES;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
@@ -42,14 +42,13 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     responses((status = 200, description = "The timeline, which is empty if nothing has this id.", body = TimelineView)),
 )]
 async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) -> Result<Response, Problem> {
-    let visible_to = visible_to(&caller)?;
+    let visible = visible_messages(&hub, &caller).await?;
     let correlation_id = label(&mut params, "correlation_id");
     params.finish()?;
     let correlation_id = correlation_id
         .ok_or_else(|| Problem::new(code::BAD_REQUEST, "in the query: `correlation_id` is missing"))?;
 
-    let filter =
-        Filter { correlation_id: Some(Arc::clone(&correlation_id)), visible_to, ..Filter::default() };
+    let filter = Filter { correlation_id: Some(Arc::clone(&correlation_id)), ..visible };
     let query = ListQuery { filter, after: None, limit: MAX_LIMIT };
     let mut page = search(&hub, &query, None).await?.page;
 

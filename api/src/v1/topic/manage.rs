@@ -115,6 +115,9 @@ pub(super) async fn delete(
             .audited(&hub, "topic.delete", name, async { Err(Refusal::OperatorDecision.into()) })
             .await;
     }
+    if let Err(refusal) = change.caller.require_topic_owner(&state, &topic) {
+        return change.audited(&hub, "topic.delete", name, async { Err(refusal) }).await;
+    }
     if !force && state.topic(&topic).is_some() {
         name_use::check_removal(&hub, &state, &topic).await?;
     }

@@ -41,14 +41,15 @@ pub(super) async fn list(
     caller: Caller,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    let reach = caller.reach(&READERS)?;
     let consistency = params.consistency();
     let pager = ServicePager::from_params(&mut params);
     params.finish()?;
     let control_read = read(&hub, consistency).await?;
     let state = &control_read.state;
-    let (items, next_cursor) =
-        pager.page(state, |service| service.is_topic().then(|| topic_view(service, state)));
+    let (items, next_cursor) = pager.page(state, |service| {
+        (service.is_topic() && reach.includes(&service.name)).then(|| topic_view(service, state))
+    });
     Ok(control_read.respond(&hub, Json(TopicPage { items, next_cursor })))
 }
 
@@ -67,8 +68,9 @@ pub(super) async fn get(
     Path(name): Path<String>,
     mut params: Params,
 ) -> Result<Response, Problem> {
-    caller.require_any(&READERS)?;
+    let reach = caller.reach(&READERS)?;
     let name = topic_name(&name)?;
+    reach.require(&name)?;
     let consistency = params.consistency();
     params.finish()?;
     let control_read = read(&hub, consistency).await?;

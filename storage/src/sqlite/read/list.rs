@@ -209,10 +209,14 @@ impl IndexScan {
         if let Some(id) = &filter.correlation_id {
             correlation::push_condition(query.push(" AND "), id);
         }
-        if let Some(service) = &filter.visible_to {
-            let name = service.as_str();
-            query.push(" AND (m.sender_service = ").push_bind(name.to_owned());
-            query.push(" OR m.target_service = ").push_bind(name.to_owned()).push(")");
+        if let Some(targets) = filter.visible_targets() {
+            query
+                .push(" AND (m.sender_service IS ")
+                .push_bind(filter.visible_to.as_ref().map(ToString::to_string));
+            query
+                .push(" OR m.target_service IN (SELECT value FROM json_each(")
+                .push_bind(serde_json::json!(targets).to_string())
+                .push(")))");
         }
         if let Some(reason) = filter.dead_reason {
             query.push(" AND m.dead_reason IS ").push_bind(reason.as_str());

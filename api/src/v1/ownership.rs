@@ -1,0 +1,201 @@
+//! What a caller may do to one service or topic without a scope for all: as its manager, or as the target of a dead letter.
+//! Every route that allows this asks here. Any other route needs its scope.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hub_core::access::Scope;
+use hub_core::breaker::{self, Initiator, Mode, TransitionReason};
+use hub_core::control::{BreakerChange, State};
+use hub_core::error::code;
+use hub_core::id::ServiceName;
+use hub_core::job::{Action, Job, JobSpec};
+use hub_core::message::{Record, Status};
+use hub_core::port::Backlog;
+
+use super::control::{ChangeRequest, audit_text};
+use crate::extract::Caller;
+use crate::problem::Problem;
+
+/// Begins the name that a manager's pause, breaker setting or job is stored with. Without it, that is an operator's decision.
+const MANAGER_PREFIX: &str = "manager ";
+/// The scopes of a service at work, as opposed to a token that only reads.
+const ACTING_SCOPES: [Scope; 3] = [Scope::MessagesSend, Scope::MessagesReceive, Scope::ServicesRegister];
+/// The cluster runs few jobs at a time, and a slow one can run for days.
+const MAX_JOBS_PER_MANAGER: usize = 5;
+
+/// The services and topics that a caller may use a route for.
+#[derive(Clone, Copy)]
+pub(super) enum Reach<'a> {
+    All,
+    ManagedBy(&'a Caller),
+}
+
+impl Reach<'_> {
+    pub(super) const fn is_all(self) -> bool {
+        matches!(self, Self::All)
+    }
+
+    pub(super) fn includes(self, name: &ServiceName) -> bool {
+        match self {
+            Self::All => true,
+            Self::ManagedBy(caller) => caller.0.manages(name),
+        }
+    }
+
+    pub(super) fn require(self, name: &ServiceName) -> Result<(), Problem> {
+        if self.includes(name) { Ok(()) } else { Err(not_managed(name)) }
+    }
+}
+
+impl Caller {
+    pub(super) fn is_manager(&self) -> bool {
+        !self.0.manages.is_empty()
+    }
+
+    /// All names with one of the `scopes`, and otherwise those that the caller manages.
+    pub(super) fn reach(&self, scopes: &[Scope]) -> Result<Reach<'_>, Problem> {
+        match self.require_any(scopes) {
+            Ok(()) => Ok(Reach::All),
+            Err(_) if self.is_manager() => Ok(Reach::ManagedBy(self)),
+            Err(problem) => Err(problem),
+        }
+    }
+
+    /// The managed names that can have messages, as far as the registry, the backlogs and the patterns show them.
+    pub(super) fn managed_targets(
+        &self,
+        state: &State,
+        backlogs: &[(ServiceName, Backlog)],
+    ) -> BTreeSet<ServiceName> {
+        let known = state.services.keys().chain(backlogs.iter().map(|(name, _)| name));
+        let literal = self.0.manages.iter().filter_map(|pattern| pattern.parse().ok());
+        known.filter(|name| self.0.manages(name)).cloned().chain(literal).collect()
+    }
+
+    /// Whether the caller may do this to the messages for some target, without being their sender.
+    pub(super) fn repairs_any(&self, action: Action) -> bool {
+        self.is_manager() || (action.is_for_dead_letters() && self.is_acting_service())
+    }
+
+    /// Whether the caller may do this to a message, without being its sender.
+    pub(super) fn may_repair(&self, action: Action, record: &Record) -> bool {
+        let message = &record.message;
+        let manages = self.0.manages(&message.target);
+
+        match action {
+            Action::Replay | Action::Discard => {
+                manages || (self.is_acting_service() && self.is_target_of(message))
+            }
+            // A saga, a transaction or a sender decides about these.
+            Action::Cancel => manages && message.saga().is_none() && record.status != Status::Held,
+            Action::Resend | Action::Erase | Action::Backfill => false,
+        }
+    }
+
+    /// Whether the job names a target for all of whose messages the caller may do that. It leaves the steps of sagas alone, unless
+    /// it names their ids.
+    pub(super) fn may_run(&self, spec: &JobSpec) -> bool {
+        let Some(target) = &spec.selector.target else { return false };
+        let is_target =
+            self.is_acting_service() && self.0.is_service(target) && self.0.publications_until.is_none();
+
+        match spec.action {
+            Action::Replay | Action::Discard => self.0.manages(target) || is_target,
+            Action::Cancel => self.0.manages(target),
+            Action::Resend | Action::Erase | Action::Backfill => false,
+        }
+    }
+
+    pub(super) fn can_see_job(&self, job: &Job) -> bool {
+        self.0.has_scope(Scope::MessagesAdmin)
+            || self.may_run(&job.spec)
+            || job.spec.by == self.manager_name()
+    }
+
+    pub(super) fn require_room_for_job(&self, state: &State) -> Result<(), Problem> {
+        let name = self.manager_name();
+        if state.jobs.running().filter(|job| job.spec.by == name).count() < MAX_JOBS_PER_MANAGER {
+            return Ok(());
+        }
+        Err(Problem::new(
+            code::TOO_MANY_JOBS,
+            format!("you have {MAX_JOBS_PER_MANAGER} running jobs: wait for one, or stop it"),
+        ))
+    }
+
+    /// Refuses to delete a topic for a caller that an enforced rule does not let publish there.
+    pub(super) fn require_topic_owner(&self, state: &State, topic: &ServiceName) -> Result<(), Problem> {
+        if self.0.has_scope(Scope::ClusterAdmin)
+            || self.0.manages(topic)
+            || !state.access.shuts_out(self.0.service.as_ref(), topic)
+        {
+            return Ok(());
+        }
+        let detail = format!(
+            "the access rule of {topic} does not let {} publish, so to delete it, the token must also manage it, or have the scope cluster:admin",
+            self.0.subject
+        );
+        Err(Problem::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin))
+    }
+
+    fn is_acting_service(&self) -> bool {
+        self.0.service.is_some() && ACTING_SCOPES.iter().any(|scope| self.0.has_scope(*scope))
+    }
+
+    fn manager_name(&self) -> Arc<str> {
+        audit_text(&format!("{MANAGER_PREFIX}{}", self.0.actor())).unwrap_or_default()
+    }
+}
+
+impl ChangeRequest {
+    /// The name that a decision is stored with. A caller without the `operator` scope decides as a manager.
+    pub(super) fn decided_by(&self, operator: Scope) -> Arc<str> {
+        if self.caller.0.has_scope(operator) { self.actor() } else { self.caller.manager_name() }
+    }
+}
+
+/// Refuses to undo what `by` has decided, unless that was a manager, too. An unknown author counts as an operator.
+pub(super) fn require_manager_decision(by: Option<&str>, what: &str, operator: Scope) -> Result<(), Problem> {
+    if by.is_some_and(|by| by.starts_with(MANAGER_PREFIX)) {
+        return Ok(());
+    }
+    let detail =
+        format!("{what} is an operator's decision: changing it needs the scope {}", operator.as_str());
+    Err(Problem::new(code::SCOPE, detail).required_scope(operator))
+}
+
+/// Refuses a manager's change of a breaker that would end an operator's mode or settings.
+pub(super) fn require_breaker_change(
+    record: &breaker::Record,
+    change: &BreakerChange,
+) -> Result<(), Problem> {
+    let last_actor = |is_wanted: fn(&TransitionReason) -> bool| match &record
+        .transitions
+        .iter()
+        .rev()
+        .find(|transition| is_wanted(&transition.reason))?
+        .initiator
+    {
+        Initiator::Operator { actor, .. } => Some(&**actor),
+        _ => None,
+    };
+
+    let (by, what) = match change {
+        BreakerChange::Configure(_) if record.config.is_some() => {
+            (last_actor(|reason| *reason == TransitionReason::Configured), "the breaker's configuration")
+        }
+        BreakerChange::Mode { .. } | BreakerChange::Reset if record.mode != Mode::Auto => {
+            (last_actor(|reason| matches!(reason, TransitionReason::ModeSet { .. })), "the breaker's mode")
+        }
+        _ => return Ok(()),
+    };
+    require_manager_decision(by, what, Scope::BreakersAdmin)
+}
+
+fn not_managed(name: &ServiceName) -> Problem {
+    Problem::new(
+        code::FOREIGN_SERVICE,
+        format!("the token does not manage {name}, and has no scope that allows this for all services"),
+    )
+}
