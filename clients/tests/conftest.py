@@ -1,16 +1,16 @@
 import os
 import sqlite3
-import subprocess
 from contextlib import closing
 
 import psycopg
 import pytest
-from owner import owner_label
 
 from message_hub._commits import databases
 from message_hub._warnings import warn_once
 from message_hub.testing import HubServer
-from support import create_database, run, unique_name, until
+from postgres_server import postgres_server
+from relays import Outbox
+from support import create_database, pull_service, unique_name
 
 
 @pytest.fixture(autouse=True)
@@ -43,29 +43,8 @@ def hub(server):
 
 @pytest.fixture(scope="session")
 def postgres():
-    login = [f"--env=POSTGRES_{name}=test" for name in ["USER", "PASSWORD", "DB"]]
-    container = run(
-        "docker",
-        "run",
-        "-d",
-        "--rm",
-        "--label",
-        owner_label(),
-        "-p",
-        "127.0.0.1::5432",
-        *login,
-        "message-hub/postgres:17",
-    )
-    try:
-        until(
-            lambda: (
-                subprocess.run(["docker", "exec", container, "pg_isready", "-qh", "127.0.0.1"]).returncode
-                == 0
-            )
-        )
-        yield f"postgresql://test:test@{run('docker', 'port', container, '5432')}/test"
-    finally:
-        run("docker", "rm", "--force", container)
+    with postgres_server() as server:
+        yield server.url
 
 
 @pytest.fixture(params=["sqlite", "postgres"])
@@ -94,3 +73,14 @@ def database_url(request, tmp_path):
     if getattr(request, "param", "sqlite") == "sqlite":
         return f"sqlite:///{tmp_path}/app.db"
     return create_database(request.getfixturevalue("postgres"))
+
+
+@pytest.fixture
+def outbox(database, tmp_path):
+    db, env = database
+    return Outbox(db, env.get("POSTGRES", f"sqlite:///{tmp_path}/service.db"), tmp_path)
+
+
+@pytest.fixture
+def target(server):
+    return pull_service(server)

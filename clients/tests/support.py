@@ -51,11 +51,11 @@ def run(*command, **options):
     return done.stdout.strip()
 
 
-def create_database(postgres):
+def create_database(postgres, options=""):
     """The URL of a new database on the server of the fixture `postgres`."""
     name = unique_name()
     with psycopg.connect(postgres, autocommit=True) as connection:
-        connection.execute(f"CREATE DATABASE {name}")
+        connection.execute(f"CREATE DATABASE {name} {options}")
     return postgres.removesuffix("test") + name
 
 
@@ -115,7 +115,7 @@ def service(server, variant, folder, name=None, lease=60, **env):
 
 @contextmanager
 def http_server(handle):
-    """Calls `handle(path, headers, body)`, and responds with its status. `None` cuts the connection."""
+    """Calls `handle(path, headers, body)`, and sends its status or response. `None` cuts the connection."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
@@ -125,8 +125,14 @@ def http_server(handle):
                 for name, value in self.headers.items()
                 if name.lower() not in ("host", "content-length")
             }
-            if status := handle(self.path, headers, body):
-                self.send_response(status)
+            result = handle(self.path, headers, body)
+            if isinstance(result, httpx.Response):
+                self.send_response(result.status_code)
+                self.send_header("Content-Type", result.headers.get("Content-Type", "text/plain"))
+                self.end_headers()
+                self.wfile.write(result.content)
+            elif result:
+                self.send_response(result)
                 self.end_headers()
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:

@@ -10,93 +10,30 @@ import sys
 import threading
 import time
 from collections import defaultdict
-from contextlib import ExitStack, closing, contextmanager
-from pathlib import Path
+from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
 from owner import owner_label
 
-from message_hub import Hub
+from relays import (
+    IS_LONG,
+    LISTEN,
+    Outbox,
+    contents,
+    drain,
+    message,
+    node,
+    only_postgres,
+    only_sqlite,
+    proxy_to,
+    rows_in,
+    token,
+)
 from support import PROJECT, ROOT, Process, effects, http, http_server, pull_service, run, until
 
-ROUNDS = 10 if os.environ.get("HUB_LONG") == "1" else 1
+ROUNDS = 10 if IS_LONG else 1
 TRACE = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
-only_postgres = pytest.mark.parametrize("database", ["postgres"], indirect=True)
-only_sqlite = pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-
-
-class Outbox:
-    def __init__(self, db, url, folder):
-        self.db, self.url, self.folder = db, url, folder
-        self.is_sqlite = isinstance(db, sqlite3.Connection)
-
-        schema = run("message-hub", "relay", "--database", self.url, "--print-schema")
-        (self.db.executescript if self.is_sqlite else self.db.execute)(schema)
-
-    def execute(self, sql, *values):
-        return self.db.execute(sql if self.is_sqlite else sql.replace("?", "%s"), values)
-
-    def insert(self, *messages):
-        values = ",".join(["(?)"] * len(messages))
-        self.execute(f"INSERT INTO hub_outgoing (message) VALUES {values}", *messages)
-
-    def column(self, name):
-        return [value for (value,) in self.execute(f"SELECT {name} FROM hub_outgoing ORDER BY id")]
-
-    def wait_for(self, *statuses):
-        until(lambda: tuple(self.column("status")) == statuses)
-
-    def relay(self, env, *options, program="message-hub"):
-        command = [program, "relay", "--sender=shop", *options]
-        return Process(command, self.folder, os.environ | env | {"MESSAGE_HUB_RELAY_DATABASE": self.url})
-
-
-@pytest.fixture
-def outbox(database, tmp_path):
-    db, env = database
-    return Outbox(db, env.get("POSTGRES", f"sqlite:///{tmp_path}/service.db"), tmp_path)
-
-
-@pytest.fixture
-def target(server):
-    return pull_service(server)
-
-
-def message(target, content, key=None, **fields):
-    body = {"target_service": target.service, "message_type": "t", "content": content, "ordering_key": key}
-    return json.dumps(body | fields)
-
-
-def drain(target):
-    """Receives and acks all that waits."""
-    received = []
-    path = f"/services/{target.service}"
-    while messages := target.call("POST", f"{path}/receive", {"max": 100})["messages"]:
-        target.call("POST", "/messages/ack", {"ids": [one["id"] for one in messages]})
-        received += messages
-    return received
-
-
-def contents(target):
-    return [one["content"] for one in drain(target)]
-
-
-@contextmanager
-def node(folder, *settings, port=0):
-    """A hub with settings of its own. Yields its process, with `env` and `client`."""
-    endpoints = folder / "hub/endpoints.json"
-    endpoints.unlink(missing_ok=True)
-    command = ["message-hub", "serve", "--data=hub", "--no-auth", f"--rest=127.0.0.1:{port}"]
-    command += ["--raft=127.0.0.1:0", *(f"--set={setting}" for setting in settings)]
-
-    with Process(command, folder, {"PATH": os.environ["PATH"]}) as process:
-        until(endpoints.exists)
-        url = json.loads(endpoints.read_text())["rest_url"].rstrip("/")
-        until(lambda: http.get(f"{url}/readyz").is_success)
-        process.env = {"MESSAGE_HUB_URL": url}
-        process.client = lambda name: Hub(name, url=url)
-        yield process
 
 
 def test_a_row_is_sent_with_its_trace_and_correlation_id(server, outbox, target):
@@ -177,7 +114,7 @@ def test_rows_that_are_no_messages_stay_with_their_reason(server, outbox, target
     }
     outbox.insert(*reasons, message(target, "behind", "a"), message(target, "free"))
 
-    with outbox.relay(server.env, "--listen=127.0.0.1:0") as relay:
+    with outbox.relay(server.env, LISTEN) as relay:
         outbox.wait_for(*["refused"] * len(reasons), "blocked")
         url = relay.expect(r"listening on (\S+)\n")[1]
         outbox.execute("UPDATE hub_outgoing SET created_at = '2020-01-01 00:00:00' WHERE id = 1")
@@ -206,14 +143,18 @@ def test_a_row_that_commits_late_with_a_smaller_id_is_sent(server, outbox, targe
         assert until(lambda: contents(target)) == ["slow"]
 
 
-def test_a_truncate_during_a_send_neither_waits_nor_loses_the_row_with_the_same_id(outbox, tmp_path):
-    with node(tmp_path) as hub, outbox.relay(hub.env, "--timeout=5m") as relay:
-        target = pull_service(hub)
-        relay.expect("relaying")
-        hub.send_signal(signal.SIGSTOP)
-        outbox.insert(message(target, "before"))
-        port = hub.env["MESSAGE_HUB_URL"].rpartition(":")[2]
-        until(lambda: has_unread_request(int(port)))
+def test_a_truncate_during_a_send_neither_waits_nor_loses_the_row_with_the_same_id(server, outbox, target):
+    is_sending, is_truncated = threading.Event(), threading.Event()
+
+    def delay(path, headers, body):
+        if rows_in(path, body):
+            is_sending.set()
+            is_truncated.wait(60)
+        return http.post(server.url + path, headers=headers, content=body)
+
+    outbox.insert(message(target, "before"))
+    with http_server(delay) as url, outbox.relay(server.env | {"MESSAGE_HUB_URL": url}):
+        assert is_sending.wait(60)
 
         if outbox.is_sqlite:
             outbox.db.executescript("DELETE FROM hub_outgoing; DELETE FROM sqlite_sequence")
@@ -222,36 +163,20 @@ def test_a_truncate_during_a_send_neither_waits_nor_loses_the_row_with_the_same_
         outbox.insert(message(target, "after"))
         assert outbox.column("id") == [1]
 
-        hub.send_signal(signal.SIGCONT)
+        is_truncated.set()
         outbox.wait_for()
         assert sorted(contents(target)) == ["after", "before"]
 
 
-def has_unread_request(port):
-    sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
-    return any(one[1].endswith(f":{port:04X}") and not one[4].endswith(":00000000") for one in sockets)
-
-
 def test_a_standby_repeats_what_a_killed_relay_has_sent_under_the_same_id(server, outbox, target):
-    is_stored, is_over = threading.Event(), threading.Event()
-
-    def lose_response(path, headers, body):
-        http.post(server.url + path, headers=headers, content=body).raise_for_status()
-        if not json.loads(body)["messages"]:
-            return 204
-        is_stored.set()
-        is_over.wait(120)
-        return None
-
     outbox.insert(message(target, 1))
-    with http_server(lose_response) as proxy, outbox.relay(server.env | {"MESSAGE_HUB_URL": proxy}) as first:
-        assert is_stored.wait(60)
+    with proxy_to(server, hangs=rows_in) as proxy, outbox.relay(proxy.env) as first:
+        until(lambda: proxy.unanswered)
         with outbox.relay(server.env) as standby:
             standby.expect("relaying")
             assert outbox.column("status") == ["pending"]
 
             first.kill()
-            is_over.set()
             outbox.wait_for()
 
     assert contents(target) == [1]
@@ -287,7 +212,7 @@ def test_rows_pass_a_full_target_and_follow_in_order_once_it_has_room(outbox, tm
 
 @only_sqlite
 def test_the_relay_waits_for_a_database_that_is_created_again(server, outbox, target, tmp_path):
-    with outbox.relay(server.env, "--listen=127.0.0.1:0") as relay:
+    with outbox.relay(server.env, LISTEN) as relay:
         url = relay.expect(r"listening on (\S+)\nrelaying")[1]
         (tmp_path / "service.db").unlink()
         relay.expect("No such file")
@@ -296,12 +221,6 @@ def test_the_relay_waits_for_a_database_that_is_created_again(server, outbox, ta
         with closing(sqlite3.connect(tmp_path / "service.db", isolation_level=None)) as db:
             Outbox(db, outbox.url, tmp_path).insert(message(target, 1))
         assert until(lambda: contents(target)) == [1]
-
-
-@only_sqlite
-def test_a_wrong_token_ends_the_relay_before_the_first_row(server, outbox):
-    with outbox.relay(server.env | {"MESSAGE_HUB_TOKEN": server.token[:-4] + "AAAA"}) as relay:
-        assert relay.wait(60) == 3
 
 
 def test_two_relays_work_behind_pgbouncer_and_through_a_failover(server, target, tmp_path):
@@ -396,9 +315,7 @@ def test_a_saga_waits_for_a_relay_that_can_start_it_and_a_repeat_starts_no_secon
     outbox.insert(row, message(target, "plain"))
 
     if obstacle == "scope":
-        key = server.folder / "data/secret.key"
-        token = server.run("token", "--secret-key-file", key, "--service=shop", "--scope=messages:send")
-        unable = outbox.relay(server.env | {"MESSAGE_HUB_TOKEN": token})
+        unable = outbox.relay(server.env | {"MESSAGE_HUB_TOKEN": token(server, "shop")})
     else:
         unable = outbox.relay(server.env, program=os.environ["MESSAGE_HUB_RELEASED"])
     with unable:
