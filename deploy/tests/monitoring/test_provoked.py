@@ -17,7 +17,7 @@ import pytest
 
 from backends import begin_and_forget, lose_markers, servers
 from conftest import register, stuck_saga
-from hub import Node, Sender, Service, cluster, command, get, nowhere, until
+from hub import PROGRAM, Node, Sender, Service, cluster, command, get, nowhere, until
 from prometheus import Prometheus, rules, watching
 
 pytestmark = pytest.mark.long
@@ -135,6 +135,32 @@ def test_a_sender_that_does_not_decide(nodes: list[Node], prometheus: Prometheus
     with urllib.request.urlopen(request, timeout=20) as answer:
         assert answer.status == 202
     fires(prometheus, "MessageHubMessagesHeld")
+
+
+def test_an_old_outbox_row_that_is_refused(nodes: list[Node], prometheus: Prometheus, tmp_path: Path) -> None:
+    file = tmp_path / "shop.db"
+    relay = ("relay", "--database", str(file))
+    message = {"target_service": "unknown", "message_type": "tested", "content": 1}
+    insert = "INSERT INTO hub_outgoing (message, created_at) VALUES (?, datetime('now', '-1 hour'))"
+    refused = "SELECT id FROM hub_outgoing WHERE status = 'refused'"
+    healthy = 'max(hub_service_outbox_unhealthy{service="shop"}) == 0'
+
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        database.executescript(command(nodes[0], *relay, "--print-schema"))
+        environment = {"MESSAGE_HUB_URL": f"http://{nodes[0].rest}"}
+        process = subprocess.Popen([PROGRAM, *relay, "--sender", "shop"], env=environment)
+        try:
+            until("the empty outbox is healthy", lambda: prometheus.query(healthy))
+
+            database.execute(insert, [json.dumps(message)])
+            until("the row is refused", lambda: database.execute(refused).fetchall())
+            fires(prometheus, "MessageHubOutboxUnhealthy", service="shop")
+
+            database.execute("DELETE FROM hub_outgoing")
+            until("the outbox is healthy again", lambda: prometheus.query(healthy))
+        finally:
+            process.terminate()
+            process.wait()
 
 
 def test_a_database_with_a_forgotten_transaction_and_lost_writes(tmp_path: Path) -> None:
