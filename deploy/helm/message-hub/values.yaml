@@ -17,9 +17,15 @@ secret:
   # uninstallation keep it. An uninstallation deletes the other variables.
   values: {}
 
-# Any setting, by section and name; `message-hub config default` explains them. Example:
+# Any setting, by section and name; `message-hub config default` explains them. Examples:
 #   delivery: { max_retries: 5 }
+#   ui: { sso: { issuer: company, url: "https://hub.example.com" } }
 settings: {}
+
+# The `iss` of this cluster's service-account tokens. With it, the hub trusts those for the audience `message-hub` as the issuer
+# `cluster`, and `settings.auth.grants` says what they may do (docs/kubernetes.md). To find it:
+#   kubectl get --raw /.well-known/openid-configuration | jq -r .issuer
+serviceAccountIssuer: ""
 
 # Encryption (docs/encryption.md).
 tls:
@@ -79,12 +85,16 @@ monitoring:
 # More files for the nodes, such as a database's CA certificate: lists of Volume and VolumeMount.
 extraVolumes: []
 extraVolumeMounts: []
+# More containers in the nodes' pods, such as a sign-in proxy: a list of Container.
+extraContainers: []
 # An existing ServiceAccount for the pods. Empty: the namespace's default one.
 serviceAccountName: ""
 
 resources:
   requests: { cpu: 250m, memory: 256Mi }
 podAnnotations: {}
+# For all pods, also those of the upgrade check and the test. They do not replace the chart's own labels.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}

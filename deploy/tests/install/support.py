@@ -81,12 +81,12 @@ def removed_after(kind: str) -> Iterator[list[str]]:
             run("docker", kind, "rm", *force, one)
 
 
-def documented(heading: str, page: str = "install") -> list[str]:
-    """The commands that a page of `docs/` gives under a heading, one text for each block."""
+def documented(heading: str, page: str = "install", language: str = "sh") -> list[str]:
+    """The code that a page of `docs/` gives under a heading, one text for each block."""
     text = (ROOT / f"docs/{page}.md").read_text()
     section = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", text, re.M | re.S)
     assert section, f"docs/{page}.md has no heading {heading}"
-    return re.findall(r"^```sh\n(.*?)^```", section[1], re.M | re.S)
+    return re.findall(rf"^```{language}\n(.*?)^```", section[1], re.M | re.S)
 
 
 def released_chart(folder: Path) -> Path:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
@@ -76,6 +77,12 @@ def template(manifests: list[Manifest], kind: str = "StatefulSet") -> Manifest:
     return dict(one(manifests, kind)["spec"]["template"])
 
 
+def all_pods(manifests: list[Manifest]) -> list[Manifest]:
+    """The pods of the nodes, the upgrade check, a recovery and the test."""
+    templates = [template(manifests, kind) for kind in ("StatefulSet", "Job", "Deployment")]
+    return [*templates, one(manifests, "Pod")]
+
+
 def secret(manifests: list[Manifest], name: str = "hub-message-hub") -> Manifest:
     return one([manifest for manifest in manifests if manifest["metadata"]["name"] == name], "Secret")
 
@@ -147,6 +154,11 @@ def test_every_result_is_valid(values: Path, tmp_path: Path) -> None:
         "resources.limit.memory=1Gi",
         "affinity.podsAffinity.x=1",
         "networkPolicy.clients[0].podSelecter.x=1",
+        "settings.auth.grants.issuer=cluster",
+        "settings.auth.issuers.company=https://login.example.com",
+        "serviceAccountIssuer=true",
+        "podLabels.version=1",
+        "extraContainers[0].name=message-hub,extraContainers[0].image=proxy",
         "extraVolumes[0].name=data",
         "extraVolumeMounts[0].name=without-a-path",
     ],
@@ -360,9 +372,8 @@ def test_the_check_waits_for_none_of_the_extra_volumes() -> None:
 
 def test_every_container_has_the_resources_that_a_quota_demands() -> None:
     manifests = render("--values", HERE / "values/placed.yaml", "--set", "restore=true,recover=messages-0")
-    pods = [template(manifests, kind) for kind in ("StatefulSet", "Job", "Deployment")]
 
-    for spec in (found["spec"] for found in [*pods, one(manifests, "Pod")]):
+    for spec in (found["spec"] for found in all_pods(manifests)):
         for program in spec["containers"] + spec.get("initContainers", []):
             assert program["resources"].keys() == {"requests", "limits"}, program["name"]
 
@@ -444,6 +455,93 @@ def test_extra_volumes_are_mounted_beside_those_of_the_chart(secret: str, own: l
     ]
     assert [volume["name"] for volume in spec["volumes"]] == [*own, "database-ca"]
     assert [mount["name"] for mount in spec["containers"][0]["volumeMounts"]] == ["data", *own, "database-ca"]
+
+
+def test_all_pods_get_the_labels_but_keep_those_of_the_chart() -> None:
+    labels = {"team": "1", "app.kubernetes.io/name": "other", "sidecar.istio.io/inject": "true"}
+    plain = render("--set", "recover=hub-message-hub-0")
+    labelled = render("--set", "recover=hub-message-hub-0", "--set-json", f"podLabels={json.dumps(labels)}")
+
+    for before, after in zip(all_pods(plain), all_pods(labelled), strict=True):
+        assert after["metadata"]["labels"] == labels | before["metadata"]["labels"]
+
+
+def test_extra_containers_run_only_beside_the_nodes() -> None:
+    extra = [{"name": "proxy", "image": "proxy:1"}]
+    manifests = render(
+        "--set", "recover=hub-message-hub-0", "--set-json", f"extraContainers={json.dumps(extra)}"
+    )
+
+    assert [found["spec"]["containers"][1:] for found in all_pods(manifests)] == [extra, [], [], []]
+
+
+def test_every_pod_has_the_files_of_the_cluster_issuer() -> None:
+    manifests = render("--set", "serviceAccountIssuer=https://cluster.example.com,recover=hub-message-hub-0")
+    for manifest in manifests:
+        kubernetes_validate.validate(manifest, VERSION, strict=True)
+
+    for spec in (found["spec"] for found in all_pods(manifests)):
+        (program,) = spec["containers"]
+        issuer = json.loads(environment(program, "pod")["MESSAGE_HUB_AUTH__ISSUERS"])["cluster"]
+        mount, volume = program["volumeMounts"][-1], spec["volumes"][-1]
+        account, authority = volume["projected"]["sources"]
+
+        assert mount["name"] == volume["name"]
+        assert issuer["token_file"] == f"{mount['mountPath']}/{account['serviceAccountToken']['path']}"
+        assert issuer["ca_file"] == f"{mount['mountPath']}/{authority['configMap']['items'][0]['path']}"
+
+
+def test_the_cluster_issuer_is_merged_with_those_of_the_settings() -> None:
+    given = {"cluster": {"audience": "other"}, "company": {"issuer": "https://login.example.com"}}
+    trust = ("--set", "serviceAccountIssuer=https://cluster.example.com")
+    _, env = pod(render(*trust, "--set-json", f"settings.auth.issuers={json.dumps(given)}"), 0)
+
+    issuers = json.loads(env["MESSAGE_HUB_AUTH__ISSUERS"])
+    assert issuers["company"] == given["company"]
+    assert issuers["cluster"]["issuer"] == "https://cluster.example.com"
+    assert issuers["cluster"]["audience"] == "other"
+
+
+@pytest.mark.parametrize(
+    ("heading", "settings"),
+    [
+        ("A pod with its service account", ["system:serviceaccount:shop:orders", "/openid/v1/jwks"]),
+        ("A team with its group", ["team-shop", "https://hub.example.com", "SSO_CLIENT_SECRET"]),
+    ],
+)
+def test_the_program_takes_the_grants_of_the_manual(
+    heading: str, settings: list[str], tmp_path: Path
+) -> None:
+    (certificates(tmp_path) / "token").write_text("token")
+    values = tmp_path / "values.yaml"
+    values.write_text(documented(heading, "kubernetes", "yaml")[0])
+    manifests = render("--values", values)
+
+    _, env = pod(manifests, 0)
+    env = {name: value.replace("/cluster-issuer/", f"{tmp_path}/") for name, value in env.items()}
+    env |= {name: base64.b64decode(value).decode() for name, value in secret(manifests)["data"].items()}
+
+    hub("config", "check", env=env)
+    shown = hub("config", "show", env=env)
+    for setting in settings:
+        assert setting in shown
+
+
+@pytest.mark.parametrize("issuer", ["", "https://hub.example.com"])
+def test_the_token_of_a_hook_does_not_take_the_issuer_of_the_console(issuer: str, tmp_path: Path) -> None:
+    (tmp_path / "message-hub").symlink_to(Path(os.environ["MESSAGE_HUB_BIN"]).resolve())
+    values = tmp_path / "values.yaml"
+    values.write_text(documented("A team with its group", "kubernetes", "yaml")[0])
+    _, env = pod(
+        render("--values", values, "--set", f"settings.auth.issuer={issuer},settings.auth.audience=hub"), 0
+    )
+    env |= {"PATH": f"{tmp_path}:{os.environ['PATH']}", "SECRET_KEY": KEY}
+
+    made = run("sh", "-c", '. "$0" && make_token test messages:send', CHART / "files/token.sh", env=env)
+
+    claims = json.loads(base64.urlsafe_b64decode(made.split(".")[1] + "=="))
+    assert claims.get("iss", "") == issuer
+    assert claims["aud"] == "hub"
 
 
 def test_an_upgrade_from_the_released_chart_takes_its_values_and_changes_nothing_immutable(

@@ -16,6 +16,16 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end -}}
 
+{{- /* A pod's `own` labels, as YAML, and the value `podLabels`. That replaces none of them, because selectors rely on them. */ -}}
+{{- define "message-hub.podLabels" -}}
+{{ .own }}
+{{- range $name, $value := .root.Values.podLabels }}
+{{- if not (hasKey (fromYaml $.own) $name) }}
+{{ quote $name }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
 {{- /* The host name of a pod, which stays the same when its address changes. The argument `pod` is the name of the pod. */ -}}
 {{- define "message-hub.host" -}}
 {{ .pod }}.{{ include "message-hub.name" .root }}-nodes.{{ .root.Release.Namespace }}.svc
@@ -24,11 +34,6 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- /* How clients and probes call a node. */ -}}
 {{- define "message-hub.scheme" -}}
 {{ eq .Values.tls.clients "require" | ternary "https" "http" }}
-{{- end -}}
-
-{{- /* A setting as text. Helm reads every number as a floating-point one, and would print a million as 1e+06. */ -}}
-{{- define "message-hub.setting" -}}
-{{- if and (kindIs "float64" .) (eq . (floor .)) }}{{ int64 . }}{{ else if kindIs "slice" . }}{{ join "," . }}{{ else }}{{ . }}{{ end -}}
 {{- end -}}
 
 {{- define "message-hub.image" -}}

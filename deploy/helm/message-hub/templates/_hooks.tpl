@@ -46,6 +46,11 @@ volumes:
   {{- end }}
 {{- end -}}
 
+{{- define "message-hub.hookLabels" -}}
+{{- $own := include "message-hub.checkSelector" . | printf "%s\nsidecar.istio.io/inject: \"false\"" -}}
+{{ include "message-hub.podLabels" (dict "root" . "own" $own) }}
+{{- end -}}
+
 {{- /* What the upgrade check needs to know beside a node's settings. */ -}}
 {{- define "message-hub.checkEnv" -}}
 {{- $name := include "message-hub.name" . -}}

@@ -28,15 +28,7 @@
 - { name: MESSAGE_HUB_URL, value: "https://{{ $me }}:8200" }
 - { name: MESSAGE_HUB_CA_FILE, value: /tls/ca.crt }
 {{- end }}
-{{- $own := splitList " " (include "message-hub.own" .) }}
-{{- range $section, $settings := .Values.settings }}
-{{- range $setting, $value := $settings }}
-{{- if not (has (printf "%s.%s" $section $setting) $own) }}
-- name: MESSAGE_HUB_{{ upper $section }}__{{ upper $setting }}
-  value: {{ include "message-hub.setting" $value | quote }}
-{{- end }}
-{{- end }}
-{{- end }}
+{{- include "message-hub.settings" . }}
 {{- end -}}
 
 {{- define "message-hub.secretName" -}}
@@ -49,6 +41,9 @@
 {{- if .Values.tls.secret }}
 - { name: tls, mountPath: /tls, readOnly: true }
 {{- end }}
+{{- if .Values.serviceAccountIssuer }}
+- { name: cluster-issuer, mountPath: /cluster-issuer, readOnly: true }
+{{- end }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
 {{- end }}
@@ -59,6 +54,14 @@
 {{- with .Values.tls.secret }}
 - name: tls
   secret: { secretName: {{ . }}, defaultMode: 0440 }
+{{- end }}
+{{- if .Values.serviceAccountIssuer }}
+# The API server shows its public keys only to a caller with a token.
+- name: cluster-issuer
+  projected:
+    sources:
+      - serviceAccountToken: { path: token }
+      - configMap: { name: kube-root-ca.crt, items: [{ key: ca.crt, path: ca.crt }] }
 {{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}

@@ -16,7 +16,7 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- toYaml $selector | nindent 8 }}
+      labels: {{- include "message-hub.podLabels" (dict "root" . "own" (toYaml $selector)) | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}

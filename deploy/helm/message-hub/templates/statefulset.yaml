@@ -14,7 +14,7 @@ spec:
     matchLabels: {{- include "message-hub.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "message-hub.labels" . | nindent 8 }}
+      labels: {{- include "message-hub.podLabels" (dict "root" . "own" (include "message-hub.labels" .)) | nindent 8 }}
       annotations:
         # Restarts the nodes when the values of the Secret change.
         checksum/secret: {{ toJson .Values.secret | sha256sum }}
@@ -84,6 +84,9 @@ spec:
               exec: { command: [sleep, {{ int .Values.preStopSeconds | quote }}] }
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts: {{- include "message-hub.mounts" . | nindent 12 }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       {{- with include "message-hub.volumes" . | trim }}
       volumes: {{- . | nindent 8 }}
       {{- end }}

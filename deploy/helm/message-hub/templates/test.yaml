@@ -6,8 +6,7 @@ kind: Pod
 metadata:
   name: {{ $name }}-test
   # A sidecar of a service mesh would keep the pod from finishing.
-  labels: {{- include "message-hub.checkSelector" . | nindent 4 }}
-    sidecar.istio.io/inject: "false"
+  labels: {{- include "message-hub.hookLabels" . | nindent 4 }}
   annotations:
     linkerd.io/inject: disabled
     helm.sh/hook: test

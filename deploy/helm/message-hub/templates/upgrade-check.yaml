@@ -25,8 +25,7 @@ spec:
   template:
     metadata:
       # A sidecar of a service mesh would keep the Job from finishing.
-      labels: {{- include "message-hub.checkSelector" $ | nindent 8 }}
-        sidecar.istio.io/inject: "false"
+      labels: {{- include "message-hub.hookLabels" $ | nindent 8 }}
       annotations:
         linkerd.io/inject: disabled
     spec:
