@@ -22,7 +22,7 @@ def test_no_call_fails_in_a_rollout(hub: Release) -> None:
         assert hub.pod_uids().isdisjoint(before)
 
 
-def test_the_last_release_is_upgraded_and_rolled_back(release: Release, store: str, tmp_path: Path) -> None:
+def test_the_last_release_is_upgraded_and_rolled_back(release: Release, tmp_path: Path) -> None:
     old_chart = released_chart(tmp_path / "released")
     release.check_out(old_chart)
     release.install()
@@ -39,8 +39,6 @@ def test_the_last_release_is_upgraded_and_rolled_back(release: Release, store: s
         release.shell("helm test hub")
 
     with under_ledger(release):
-        if store == "postgres":
-            release.shell(manual("Change to a new version"))
         release.shell(manual("Change to a new version", block=1).replace("REVISION", "1"))
         release.await_voters()
         eventually("all run the old version", lambda: release.versions() == {version_of(old_chart)})
