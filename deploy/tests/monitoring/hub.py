@@ -22,6 +22,7 @@ from typing import TypeVar
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = os.environ["MESSAGE_HUB_BIN"]
+SECRET_KEY = "a key of the monitoring tests, nothing else"
 T = TypeVar("T")
 # Bound, and never listened on.
 HELD: list[socket.socket] = []
@@ -47,10 +48,11 @@ def nowhere() -> str:
     return f"127.0.0.1:{held.getsockname()[1]}"
 
 
-def get(url: str) -> tuple[int, str]:
+def get(url: str, token: str = "") -> tuple[int, str]:
     """Status and text of an answer; status 0 if there is none."""
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"} if token else {})
     try:
-        with urllib.request.urlopen(url, timeout=10) as answer:
+        with urllib.request.urlopen(request, timeout=10) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as refusal:
         return refusal.code, refusal.read().decode()
@@ -84,7 +86,7 @@ class Node:
             *self.arguments,
         ]
         environment = {
-            "SECRET_KEY": "a key of the monitoring tests, nothing else",
+            "SECRET_KEY": SECRET_KEY,
             "ALLOWED_TARGETS": "127.0.0.0/8",
             "MESSAGE_HUB_AUTH__ENABLED": "false",
             # The disk of the machine may be rather full.
@@ -147,14 +149,39 @@ def cluster(folder: Path, environments: list[dict[str, str]]) -> Iterator[list[N
             node.kill()
 
 
-def command(node: Node, *words: str) -> str:
+def command(node: Node, *words: str, token: str = "") -> str:
     """What `message-hub …` prints when it asks this node."""
     environment = {"MESSAGE_HUB_URL": f"http://{node.rest}"}
+    if token:
+        environment["MESSAGE_HUB_TOKEN"] = token
     done = subprocess.run(
         [PROGRAM, *words], env=environment, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, f"message-hub {' '.join(words)}: {done.stderr}"
     return done.stdout
+
+
+def make_token(*options: str, folder: Path | None = None) -> str:
+    """What `message-hub token` prints in this folder, with the key of the nodes."""
+    words = [PROGRAM, "token", *options]
+    return subprocess.check_output(words, env={"SECRET_KEY": SECRET_KEY}, cwd=folder, text=True).strip()
+
+
+@contextmanager
+def configured(folder: Path, settings: str, size: int = 1) -> Iterator[list[Node]]:
+    """A cluster that needs tokens, and reads these settings from message-hub.toml in the folder."""
+    file = folder / "message-hub.toml"
+    file.write_text(settings)
+    environment = {"MESSAGE_HUB_AUTH__ENABLED": "true", "MESSAGE_HUB_CONFIG": str(file)}
+    with cluster(folder, [environment] * size) as nodes:
+        yield nodes
+
+
+def reload(nodes: list[Node], settings: str) -> None:
+    """Replaces the settings of a `configured` cluster. They take effect a moment later."""
+    Path(nodes[0].environment["MESSAGE_HUB_CONFIG"]).write_text(settings)
+    for node in nodes:
+        node.signal(signal.SIGHUP)
 
 
 class Server(ThreadingHTTPServer):
