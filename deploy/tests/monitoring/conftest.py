@@ -1,4 +1,4 @@
-"""Two loaded clusters that the tests share: one keeps its messages itself, one uses all servers."""
+"""What the tests share: a browser, and two loaded clusters, with and without servers for their messages."""
 
 from __future__ import annotations
 
@@ -9,10 +9,15 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 import pytest
+from playwright.sync_api import Browser, expect
 
 from backends import servers
+from console import chromium
 from hub import CALM, ROOT, Node, Service, cluster, command, load, nowhere, until
 from prometheus import Prometheus, watching
+
+# A busy machine shows a change late.
+expect.set_options(timeout=30_000)
 
 
 @dataclass
@@ -94,6 +99,20 @@ def register(node: Node, services: dict[str, Service]) -> None:
     """Makes services known."""
     for name, service in services.items():
         command(node, "services", "register", name, service.url)
+
+
+@pytest.fixture(scope="module")
+def launched() -> Iterator[Browser]:
+    with chromium() as found:
+        yield found
+
+
+@pytest.fixture
+def browser(launched: Browser) -> Iterator[Browser]:
+    """The browser. Its windows are closed after the test, because an open page keeps loading changes."""
+    yield launched
+    for context in launched.contexts:
+        context.close()
 
 
 @pytest.fixture(scope="session")

@@ -57,6 +57,7 @@ def opened(
     width: int = 1280,
     scheme: Literal["light", "dark"] = "light",
     script: bool = True,
+    bypass_csp: bool = True,
 ) -> Page:
     """A new window with a page of the node that listens there."""
     context = browser.new_context(
@@ -65,7 +66,7 @@ def opened(
         java_script_enabled=script,
         base_url=f"http://{rest}",
         # So that axe can be loaded into the page.
-        bypass_csp=True,
+        bypass_csp=bypass_csp,
     )
     context.set_default_timeout(20_000)
     page = context.new_page()

@@ -20,8 +20,8 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, expect
 
 from conftest import register, stuck_saga
-from console import PAGES, Visitor, chromium, opened
-from hub import CALM, PROGRAM, Node, Service, cluster, command, nowhere, until
+from console import PAGES, Visitor, opened
+from hub import CALM, PROGRAM, Node, Service, cluster, command, make_token, nowhere, until
 
 NASTY = '=1+1<script>document.title="taken"</script>"\'>&amp;{{ 7*7 }}\u202eabc'
 SHELL = "-x 'a' \"b\" $(exit 3);`false` \\ \u202e*"
@@ -39,24 +39,6 @@ SCOPES = (
     "breakers:admin",
     "cluster:admin",
 )
-
-
-# A busy machine shows a change late.
-expect.set_options(timeout=30_000)
-
-
-@pytest.fixture(scope="module")
-def launched() -> Iterator[Browser]:
-    with chromium() as found:
-        yield found
-
-
-@pytest.fixture
-def browser(launched: Browser) -> Iterator[Browser]:
-    """The browser. Its windows are closed after the test, because an open page keeps loading changes."""
-    yield launched
-    for context in launched.contexts:
-        context.close()
 
 
 @pytest.fixture(scope="module")
@@ -425,9 +407,7 @@ def leader_url(view: dict[str, object]) -> str:
 
 def token(*scopes: str) -> str:
     """A token of these scopes for the service `ada`."""
-    key = {"SECRET_KEY": "a key of the monitoring tests, nothing else"}
-    words = [PROGRAM, "token", "--service", "ada", "--scope", ",".join(scopes)]
-    return subprocess.run(words, env=key, capture_output=True, text=True, check=True).stdout.strip()
+    return make_token("--service", "ada", "--scope", ",".join(scopes))
 
 
 def test_the_menu_lists_what_each_scope_opens(browser: Browser, tmp_path: Path) -> None:
