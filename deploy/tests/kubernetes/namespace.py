@@ -19,11 +19,11 @@ TIMEOUT_SECONDS = 480
 Manifest = dict[str, Any]
 
 
-def eventually(what: str, check: Callable[[], object]) -> None:
+def eventually(what: str, check: Callable[[], object], seconds: int = TIMEOUT_SECONDS) -> None:
     """Waits until `check` holds. It asks seldom, because each question starts kubectl."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
+    deadline = time.monotonic() + seconds
     while not check():
-        assert time.monotonic() < deadline, f"not within {TIMEOUT_SECONDS} s: {what}"
+        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
         time.sleep(2)
 
 
@@ -64,15 +64,24 @@ class Namespace:
         return dict(json.loads(self.shell(f"kubectl get {what} -o json")))
 
     def start_pod(self, name: str, user: int, env: dict[str, str], container: Manifest) -> None:
+        """Starts a pod with one container."""
+        variables = [{"name": variable, "value": value} for variable, value in env.items()]
+        self.start_pod_from(name, user, {"containers": [{"name": name, "env": variables, **container}]})
+
+    def start_pod_from(self, name: str, user: int, given: Manifest) -> None:
         """Starts a pod that Pod Security `restricted` admits, with an empty /data, and waits for it."""
         common = {
-            "name": name,
-            "env": [{"name": variable, "value": value} for variable, value in env.items()],
             "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
-            "volumeMounts": [{"name": "data", "mountPath": "/data"}],
             "resources": {"requests": {"cpu": "20m", "memory": "32Mi"}, "limits": {"memory": "512Mi"}},
         }
+        data = {"name": "data", "mountPath": "/data"}
+        containers = [
+            {**common, **container, "volumeMounts": [data, *container.get("volumeMounts", [])]}
+            for container in given["containers"]
+        ]
+
         spec = {
+            **given,
             "restartPolicy": "Never",
             "terminationGracePeriodSeconds": 1,
             "enableServiceLinks": False,
@@ -81,8 +90,8 @@ class Namespace:
                 "runAsUser": user,
                 "seccompProfile": {"type": "RuntimeDefault"},
             },
-            "containers": [common | container],
-            "volumes": [{"name": "data", "emptyDir": {}}],
+            "containers": containers,
+            "volumes": [{"name": "data", "emptyDir": {}}, *given.get("volumes", [])],
         }
         metadata = {"name": name, "labels": {"app": name}}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
@@ -97,6 +106,6 @@ class Namespace:
             kubectl events --types=Warning | tail -n 20
             for pod in $(kubectl get pods -o name); do
                 echo "== $pod"
-                kubectl logs --tail=40 "$pod" 2>&1 || true
+                kubectl logs --all-containers --tail=40 "$pod" 2>&1 || true
             done
         """)
