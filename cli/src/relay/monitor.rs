@@ -102,7 +102,7 @@ impl Monitor {
         // This also names a row that no round reads, such as one with an unknown status.
         let is_stuck = |summary: &Summary| summary.oldest_seconds >= STUCK_AFTER.as_secs_f64();
         if let Some(id) = summary.first_id.filter(|_| is_stuck(summary) && !is_stuck(&before)) {
-            output::note(&format!("warning: row {id} has waited for {:.0} seconds", summary.oldest_seconds));
+            output::note(&format!("warning: row {id} has waited for over a minute"));
         }
     }
 

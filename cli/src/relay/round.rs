@@ -123,7 +123,6 @@ impl Relay {
     async fn relay_rows(&mut self, table: &mut Table, sender: &Sender) -> Result<RoundOutcome, RoundError> {
         let mut changes = RowChanges::default();
         let mut batches = timeout(DATABASE_TIMEOUT, self.read(table, &mut changes)).await??;
-        let has_read = !batches.is_empty();
         let sent_earlier = changes.accepted.len();
 
         // What the hub has responded counts even if a later request fails.
@@ -132,11 +131,12 @@ impl Relay {
             batch.finish(table.charset(), &mut changes);
         }
         self.monitor.record_sent(changes.accepted.len() - sent_earlier);
-        if has_read {
+        // Undeleted rows come first in the table, so they are among the accepted ones again unless they are gone.
+        if !changes.accepted.is_empty() {
             self.undeleted = changes.accepted.iter().cloned().collect();
         }
 
-        let deleted = timeout(DATABASE_TIMEOUT, table.end_round(&changes)).await??;
+        let deleted = timeout(DATABASE_TIMEOUT, table.end_round(&mut changes)).await??;
         self.undeleted.retain(|row| !deleted.contains(&row.id));
         changes.expired.retain(|row| deleted.contains(&row.id));
         self.monitor.record_changes(&changes);

@@ -9,6 +9,15 @@ use super::dialect::{Dialect, POSTGRES, SQLITE};
 use super::postgres::PostgresSession;
 use super::sqlite::SqliteFile;
 
+/// How a flush has ended.
+pub(super) enum Flush {
+    Done,
+    /// Nothing is flushed, because others have locked all of the rows.
+    RowsLocked,
+    /// Another relay has taken its turn.
+    LostLock,
+}
+
 pub(super) enum Connection {
     Postgres(PostgresSession),
     Sqlite(SqliteFile),
@@ -38,11 +47,11 @@ impl Connection {
         }
     }
 
-    /// Waits until the commits of these rows are durable. Returns `false` if the round must not go on.
-    pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<bool, Error> {
+    /// Waits until the commits of these rows are durable.
+    pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<Flush, Error> {
         match self {
             Self::Postgres(session) => session.flush(ids).await,
-            Self::Sqlite(file) => file.flush().await.map(|()| true),
+            Self::Sqlite(file) => file.flush().await.map(|()| Flush::Done),
         }
     }
 

@@ -3,8 +3,11 @@
 pub(super) struct Dialect {
     /// The items of the JSON array `$1`, as a table with the column `value`.
     pub(super) items: &'static str,
-    /// Whether `blocked_key` is in the JSON array `$1`, in a form that reads the index in its order.
+    /// Whether `blocked_key` is in the JSON array `$1` of hexadecimal keys, in a form that reads the index in its order.
     pub(super) is_listed_key: &'static str,
+    /// The key `name` in hexadecimal, and the key that `$1` holds so. In that form, any key can go to the relay and back.
+    pub(super) name_hex: &'static str,
+    pub(super) unhex_parameter: &'static str,
     /// The text of a column of any type as bytes, which need not be valid UTF-8.
     pub(super) bytes: fn(&str) -> String,
     /// The end of `o.idempotency_key` in hexadecimal, which can be compared whatever the column holds.
@@ -21,7 +24,11 @@ pub(super) struct Dialect {
 
 pub(super) const POSTGRES: Dialect = Dialect {
     items: "jsonb_array_elements($1::jsonb)",
-    is_listed_key: "blocked_key = ANY (ARRAY(SELECT jsonb_array_elements_text($1::jsonb)))",
+    is_listed_key: "blocked_key = ANY (ARRAY(SELECT convert_from(decode(value, 'hex'), getdatabaseencoding()) COLLATE \"default\" \
+         FROM jsonb_array_elements_text($1::jsonb)))",
+    name_hex: "encode(convert_to(name, getdatabaseencoding()), 'hex')",
+    // The result would have the collation of the encoding's name, which the index does not have.
+    unhex_parameter: "(SELECT convert_from(decode($1, 'hex'), getdatabaseencoding()) COLLATE \"default\")",
     bytes: |column| {
         format!(
             "convert_to({column}::text, CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END)"
@@ -38,7 +45,9 @@ pub(super) const POSTGRES: Dialect = Dialect {
 
 pub(super) const SQLITE: Dialect = Dialect {
     items: "json_each($1)",
-    is_listed_key: "blocked_key IN (SELECT value FROM json_each($1))",
+    is_listed_key: "blocked_key IN (SELECT CAST(unhex(value) AS TEXT) FROM json_each($1))",
+    name_hex: "hex(name)",
+    unhex_parameter: "CAST(unhex($1) AS TEXT)",
     bytes: |column| format!("CAST({column} AS BLOB)"),
     key_hex: "hex(substr(CAST(o.idempotency_key AS BLOB), -255))",
     message_size: "octet_length(message)",

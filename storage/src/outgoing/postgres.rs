@@ -1,11 +1,13 @@
 //! A relay's session with PostgreSQL. Settings and locks end with each transaction, so a pooler may share the session.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use serde_json::json;
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Executor as _, FromRow, PgConnection, Row as _};
 
+use super::connection::Flush;
 use super::{Charset, Error};
 use crate::postgres::connector::Connector;
 use crate::postgres::setup::with_connection;
@@ -18,8 +20,8 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
      SET LOCAL statement_timeout = '30s'; SET LOCAL idle_in_transaction_session_timeout = '1min'";
 const LOCK: &str = "SELECT pg_try_advisory_xact_lock(hashtext('hub_outgoing'), 'hub_outgoing'::regclass::oid::int4); SAVEPOINT reads";
 
-const LOCK_ONE_ROW: &str = "SELECT 1 FROM hub_outgoing \
-     WHERE id IN (SELECT value::bigint FROM jsonb_array_elements($1::jsonb)) LIMIT 1 FOR KEY SHARE SKIP LOCKED";
+const LOCK_ROWS: &str = "SELECT id::bigint FROM hub_outgoing \
+     WHERE id IN (SELECT value::bigint FROM jsonb_array_elements($1::jsonb)) FOR UPDATE SKIP LOCKED";
 const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'; COMMIT";
 
 /// What the catalogue says about the table.
@@ -63,12 +65,23 @@ impl PostgresSession {
     }
 
     /// With `synchronous_commit = off`, a commit is visible before it is durable. A later synchronous commit flushes it, but only
-    /// if that transaction has written to the WAL, as a row lock does. Returns whether it has flushed, and has the lock again.
-    pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<bool, Error> {
-        let locked: Vec<()> = self.fetch(LOCK_ONE_ROW.to_owned(), Some(&json!(ids).to_string())).await?;
+    /// if that transaction has written to the WAL, as a row lock does.
+    pub(super) async fn flush(&mut self, ids: &[i64]) -> Result<Flush, Error> {
+        let locked: Vec<()> =
+            self.fetch(format!("{LOCK_ROWS} LIMIT 1"), Some(&json!(ids).to_string())).await?;
         self.execute(COMMIT_DURABLY).await?;
 
-        Ok(self.begin_and_lock().await? && !locked.is_empty())
+        Ok(match self.begin_and_lock().await? {
+            false => Flush::LostLock,
+            true if locked.is_empty() => Flush::RowsLocked,
+            true => Flush::Done,
+        })
+    }
+
+    /// Returns those that nobody else has locked.
+    pub(super) async fn lock_rows(&mut self, ids: &[i64]) -> Result<HashSet<i64>, Error> {
+        let locked: Vec<(i64,)> = self.fetch(LOCK_ROWS.to_owned(), Some(&json!(ids).to_string())).await?;
+        Ok(locked.into_iter().map(|(id,)| id).collect())
     }
 
     /// Lets the transaction go on after a read has failed.

@@ -2,14 +2,14 @@
 //!
 //! A row is `pending`, `refused`, or `blocked` behind an earlier row of its ordering key. The latter two have that key in `blocked_key`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
 use hub_core::message::MessageContext;
 use serde::Serialize;
 use serde_json::json;
 
-use super::connection::Connection;
+use super::connection::{Connection, Flush};
 use super::dialect::{Dialect, unconverted_bytes};
 use super::{Charset, Error};
 
@@ -112,7 +112,7 @@ pub struct Summary {
 /// A connection to the table.
 pub struct Table {
     connection: Connection,
-    /// The last blocked key that was examined.
+    /// The last blocked key that was examined, in hexadecimal.
     key_cursor: String,
 }
 
@@ -182,12 +182,16 @@ impl Table {
 
         // There is no cursor, because a row can commit after one with a larger id.
         let ids = self.select_ids("status = 'pending' ORDER BY id", None, limit).await?;
-        if !ids.is_empty() && !self.connection.flush(&ids).await? {
-            return Ok(None);
+        if ids.is_empty() {
+            return Ok(Some(Vec::new()));
         }
 
-        // Another relay may have had a round during the flush.
-        self.read_rows(&ids, "pending", limit).await.map(Some)
+        match self.connection.flush(&ids).await? {
+            // Another relay may have had a round during the flush, so the status counts again.
+            Flush::Done => self.read_rows(&ids, "pending", limit).await.map(Some),
+            Flush::RowsLocked => Ok(Some(Vec::new())),
+            Flush::LostLock => Ok(None),
+        }
     }
 
     /// Refused rows whose backoff has ended, except those that an operator is correcting.
@@ -201,19 +205,17 @@ impl Table {
 
     /// The first blocked rows of keys whose refused row is gone. An operator may delete it, so all keys are examined in turn.
     pub async fn unblocked(&mut self, limit: ReadLimit) -> Result<Vec<Row>, Error> {
-        let name_bytes = (self.connection.dialect().bytes)("name");
+        let Dialect { name_hex, unhex_parameter, .. } = self.connection.dialect();
         let sql = format!(
             "WITH RECURSIVE visited (name, position) AS ( \
-                SELECT min(blocked_key), 1 FROM hub_outgoing WHERE blocked_key > $1 \
+                SELECT min(blocked_key), 1 FROM hub_outgoing WHERE blocked_key > {unhex_parameter} \
                 UNION ALL \
                 SELECT (SELECT min(blocked_key) FROM hub_outgoing WHERE blocked_key > name), position + 1 \
                 FROM visited WHERE name IS NOT NULL AND position < {KEYS_PER_ROUND}) \
-             SELECT {name_bytes}, (SELECT 1 FROM hub_outgoing WHERE blocked_key = name AND status IN ('refused', 'pending') LIMIT 1) IS NULL \
+             SELECT {name_hex}, (SELECT 1 FROM hub_outgoing WHERE blocked_key = name AND status IN ('refused', 'pending') LIMIT 1) IS NULL \
              FROM visited WHERE name IS NOT NULL ORDER BY position"
         );
-        let keys: Vec<(Vec<u8>, bool)> = self.connection.fetch(sql, Some(&self.key_cursor)).await?;
-        let keys: Vec<_> =
-            keys.iter().map(|(key, is_free)| (String::from_utf8_lossy(key), *is_free)).collect();
+        let keys: Vec<(String, bool)> = self.connection.fetch(sql, Some(&self.key_cursor)).await?;
         let free: Vec<_> = keys.iter().filter_map(|(key, is_free)| is_free.then_some(key)).collect();
 
         let mut rows = Vec::new();
@@ -227,8 +229,7 @@ impl Table {
         }
 
         if rows.len() < limit.rows {
-            self.key_cursor =
-                keys.get(KEYS_PER_ROUND - 1).map(|(key, _)| key.to_string()).unwrap_or_default();
+            self.key_cursor = keys.get(KEYS_PER_ROUND - 1).map(|(key, _)| key.clone()).unwrap_or_default();
         }
         Ok(rows)
     }
@@ -255,7 +256,9 @@ impl Table {
 
     /// Writes all changes or none, and releases the lock. Returns the ids of the deleted rows. It leaves out a row that somebody has
     /// locked, because all others would wait for that.
-    pub async fn end_round(&mut self, changes: &RowChanges) -> Result<HashSet<i64>, Error> {
+    pub async fn end_round(&mut self, changes: &mut RowChanges) -> Result<HashSet<i64>, Error> {
+        self.skip_locked_rows(changes).await?;
+
         let Dialect { items, backoff_end, key_hex, skip_locked, .. } = self.connection.dialect();
         let is_item = format!("o.id = CAST(value ->> 'id' AS BIGINT) AND {key_hex} = value ->> 'key_hex'");
 
@@ -290,6 +293,31 @@ impl Table {
 
         self.connection.commit().await?;
         Ok(deleted.into_iter().map(|(id,)| id).collect())
+    }
+
+    /// Takes the rows that somebody has locked out of the refused and blocked ones. The later rows of their keys stay as they are,
+    /// too: as blocked rows, they would overtake one that is still pending.
+    async fn skip_locked_rows(&mut self, changes: &mut RowChanges) -> Result<(), Error> {
+        let Connection::Postgres(session) = &mut self.connection else { return Ok(()) };
+        let refused = changes.refused.iter().map(|one| (one.row.id, one.blocked_key.as_ref()));
+        let keys: BTreeMap<_, _> =
+            refused.chain(changes.blocked.iter().map(|one| (one.row.id, Some(&one.blocked_key)))).collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+
+        let mut writable = session.lock_rows(&Vec::from_iter(keys.keys().copied())).await?;
+        let mut skipped_keys = HashSet::new();
+        for (id, key) in keys {
+            if !writable.contains(&id) || key.is_some_and(|key| skipped_keys.contains(key)) {
+                writable.remove(&id);
+                skipped_keys.extend(key);
+            }
+        }
+
+        changes.refused.retain(|one| writable.contains(&one.row.id));
+        changes.blocked.retain(|one| writable.contains(&one.row.id));
+        Ok(())
     }
 
     /// Reads only the sizes, so that large messages do not fill the memory.
@@ -363,7 +391,7 @@ fn select_rows(dialect: &Dialect, bytes: fn(&str) -> String, status: &str, limit
     // The concatenation keeps the planner from reading the whole index of that status.
     format!(
         "SELECT CAST(id AS BIGINT), {key_hex}, CASE WHEN {message_size} > {} THEN NULL ELSE coalesce({}, '') END, {}, \
-            CAST(attempts AS BIGINT) \
+            CASE status WHEN 'refused' THEN CAST(attempts AS BIGINT) END \
          FROM hub_outgoing o WHERE id IN (SELECT CAST(value AS BIGINT) FROM {items}) AND status || '' = '{status}'",
         limit.message_bytes,
         bytes("message"),
