@@ -148,11 +148,12 @@ pub(crate) fn words(value: &Value) -> String {
     value.as_str().unwrap_or("–").replace('_', " ")
 }
 
-/// A text with a capital first letter, unless it begins with `name`, the name of a service.
+/// A text with a capital first letter, unless it begins with `name`, the name of a service, or with a URL or a subject.
 pub(crate) fn sentence(text: &str, name: Option<&str>) -> String {
+    let is_verbatim = text.split(' ').next().is_some_and(|word| word.contains(['/', '#']));
     let mut chars = text.chars();
     match chars.next() {
-        Some(first) if !name.is_some_and(|name| text.starts_with(name)) => {
+        Some(first) if !is_verbatim && !name.is_some_and(|name| text.starts_with(name)) => {
             first.to_uppercase().chain(chars).collect()
         }
         _ => text.to_owned(),

@@ -85,7 +85,8 @@ pub(crate) async fn load(request: &PageRequest, service: Option<&str>) -> Result
     let Some(response) = request.get_optional_response(&format!("/api/v1/stats?{query}")).await? else {
         return Ok(Value::UNDEFINED);
     };
-    let stats: Stats = response.parse()?;
+    let mut stats: Stats = response.parse()?;
+    stats.add_hidden_senders();
     let range = request.query().get("range").unwrap_or("15m");
     let unit =
         rate_unit(stats.services.iter().map(|service| service.traffic.rate).chain([stats.traffic.rate]));
@@ -106,6 +107,15 @@ fn time_axis(range: &str) -> TimeAxis {
 }
 
 impl Stats {
+    /// A manager gets no figures of other teams' services, but the map needs a box at each end of an arrow.
+    fn add_hidden_senders(&mut self) {
+        for flow in &self.flows {
+            if self.services.iter().all(|service| service.name != flow.sender) {
+                self.services.push(Service { name: flow.sender.clone(), ..Service::default() });
+            }
+        }
+    }
+
     fn charts(&self, axis: TimeAxis, rate_unit: &str) -> Result<Vec<Value>, DrawError> {
         let unit = if rate_unit == "min" { "per minute" } else { "per second" };
         let rate = |label, tone, count: fn(&Traffic) -> f64| {

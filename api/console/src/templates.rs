@@ -1,5 +1,6 @@
 //! The templates and their functions. Every value is escaped.
 
+use hub_types::access::MANAGER_PREFIX;
 use minijinja::{Environment, Error, ErrorKind, State, UndefinedBehavior, Value};
 
 use crate::{chart, commands, filters, permissions, random};
@@ -73,6 +74,7 @@ pub(crate) fn load() -> Environment<'static> {
     templates.add_function("curl", curl);
     templates.add_function("command_line", command_line);
     templates.add_function("may", may);
+    templates.add_test("manager", |by: Option<&str>| by.is_some_and(|by| by.starts_with(MANAGER_PREFIX)));
     templates.add_function("opens", opens);
     for (name, text) in FILES {
         if let Err(error) = templates.add_template(name, text) {

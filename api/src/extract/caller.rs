@@ -94,7 +94,8 @@ impl Caller {
         };
 
         let detail = format!(
-            "the token is valid, but auth.grants has no grant of the issuer {} for the subject {:?} or one of its groups",
+            "the token is valid, but auth.grants has no grant of the issuer {} for the subject {:?} or one of its groups; once a \
+             group has one, sign in to the console again",
             identity.issuer, identity.subject
         );
         Err(Problem::new(code::SCOPE, detail))

@@ -81,6 +81,13 @@ const SENDERS: &[Scope] = &[Scope::MessagesSend, Scope::MessagesAdmin];
 const READERS: &[Scope] = &[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin];
 const CONSUMERS: &[Scope] = &[Scope::MessagesReceive, Scope::MessagesAdmin];
 const MESSAGE_OPERATORS: &[Scope] = &[Scope::MessagesAdmin];
+const DEAD_LETTER_OPERATORS: &[Scope] =
+    &[Scope::MessagesAdmin, Scope::MessagesReceive, Scope::ServicesRegister];
+const SENDERS_AND_TARGETS: &[Scope] =
+    &[Scope::MessagesSend, Scope::MessagesAdmin, Scope::MessagesReceive, Scope::ServicesRegister];
+const JOB_START: &[&[Code]] =
+    &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS, code::NO_MESSAGE]];
+const JOB_STOP: &[&[Code]] = &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_JOB]];
 const REGISTRATION: &[Code] = &[
     code::REVISION,
     code::URL_REFUSED,
@@ -129,7 +136,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "sendMessages" => (Some(SENDERS), &[BODY, STORE_WRITE, SEND, &[code::BATCH_REFUSED]]),
         "getMessage" | "getDeadLetter" => (Some(READERS), &[STORE, &[code::NO_MESSAGE]]),
         "listMessages" | "getTimeline" | "listDeadLetters" | "groupDeadLetters" => (Some(READERS), &[STORE]),
-        "cancelMessage" | "confirmMessage" | "discardMessage" | "discardDeadLetter" => {
+        "cancelMessage" | "confirmMessage" | "discardMessage" => {
             (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE])
         }
         "eraseMessage" => {
@@ -144,7 +151,8 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "nackMessage" | "releaseLease" | "extendLease" => {
             (Some(CONSUMERS), &[BODY, STORE_WRITE, CONTROL, MESSAGE, &[code::DEFERRAL_PENDING]])
         }
-        "replayDeadLetter" => (Some(SENDERS), &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED]]),
+        "discardDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE]),
+        "replayDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED]]),
         "registerService" => (Some(OWNERS), &[BODY, CONTROL, CONTROL_WRITE, REGISTRATION]),
         "deregisterService" => (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, STORE, GUARDED, REMOVAL]),
         "pauseService" | "resumeService" => (Some(OWNERS), &[NO_BODY, CONTROL, CONTROL_WRITE, GUARDED]),
@@ -199,14 +207,14 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "signIn" => (None, &[NO_BODY, ANY_TOKEN]),
         "signOut" => (None, &[NO_BODY]),
         "rotateServiceSecret" => (Some(OWNERS), &[BODY, CONTROL_WRITE, GUARDED, &[code::TOO_MANY_SECRETS]]),
-        "startDeadLetterJob" | "startMessageJob" => {
-            (Some(MESSAGE_OPERATORS), &[BODY, STORE, CONTROL, CONTROL_WRITE, &[code::TOO_MANY_JOBS]])
-        }
-        "listDeadLetterJobs" | "listMessageJobs" => (Some(MESSAGE_OPERATORS), &[CONTROL]),
-        "getDeadLetterJob" | "getMessageJob" => (Some(MESSAGE_OPERATORS), &[CONTROL, &[code::NO_JOB]]),
-        "stopDeadLetterJob" | "stopMessageJob" => {
-            (Some(MESSAGE_OPERATORS), &[NO_BODY, CONTROL, CONTROL_WRITE, &[code::NO_JOB]])
-        }
+        "startDeadLetterJob" => (Some(DEAD_LETTER_OPERATORS), JOB_START),
+        "startMessageJob" => (Some(MESSAGE_OPERATORS), JOB_START),
+        "listDeadLetterJobs" => (Some(DEAD_LETTER_OPERATORS), &[CONTROL]),
+        "listMessageJobs" => (Some(MESSAGE_OPERATORS), &[CONTROL]),
+        "getDeadLetterJob" => (Some(DEAD_LETTER_OPERATORS), &[CONTROL, &[code::NO_JOB]]),
+        "getMessageJob" => (Some(MESSAGE_OPERATORS), &[CONTROL, &[code::NO_JOB]]),
+        "stopDeadLetterJob" => (Some(DEAD_LETTER_OPERATORS), JOB_STOP),
+        "stopMessageJob" => (Some(MESSAGE_OPERATORS), JOB_STOP),
         "beginTransaction" => (
             Some(COORDINATORS),
             &[

@@ -12,15 +12,14 @@ use hub_core::id::ServiceName;
 use hub_core::job::{Action, Job, JobSpec};
 use hub_core::message::{Record, Status};
 use hub_core::port::Backlog;
+use hub_types::access::MANAGER_PREFIX;
 
 use super::control::{ChangeRequest, audit_text};
 use crate::extract::Caller;
 use crate::problem::Problem;
 
-/// Begins the name that a manager's pause, breaker setting or job is stored with. Without it, that is an operator's decision.
-const MANAGER_PREFIX: &str = "manager ";
-/// The scopes of a service at work, as opposed to a token that only reads.
-const ACTING_SCOPES: [Scope; 3] = [Scope::MessagesSend, Scope::MessagesReceive, Scope::ServicesRegister];
+/// The scopes of a service that gets messages, as opposed to a token that only reads or sends.
+const TARGET_SCOPES: [Scope; 2] = [Scope::MessagesReceive, Scope::ServicesRegister];
 /// The cluster runs few jobs at a time, and a slow one can run for days.
 const MAX_JOBS_PER_MANAGER: usize = 5;
 
@@ -75,7 +74,7 @@ impl Caller {
 
     /// Whether the caller may do this to the messages for some target, without being their sender.
     pub(super) fn repairs_any(&self, action: Action) -> bool {
-        self.is_manager() || (action.is_for_dead_letters() && self.is_acting_service())
+        self.is_manager() || (action.is_for_dead_letters() && self.acts_as_target())
     }
 
     /// Whether the caller may do this to a message, without being its sender.
@@ -85,7 +84,7 @@ impl Caller {
 
         match action {
             Action::Replay | Action::Discard => {
-                manages || (self.is_acting_service() && self.is_target_of(message))
+                manages || (self.acts_as_target() && self.is_target_of(message))
             }
             // A saga, a transaction or a sender decides about these.
             Action::Cancel => manages && message.saga().is_none() && record.status != Status::Held,
@@ -98,7 +97,7 @@ impl Caller {
     pub(super) fn may_run(&self, spec: &JobSpec) -> bool {
         let Some(target) = &spec.selector.target else { return false };
         let is_target =
-            self.is_acting_service() && self.0.is_service(target) && self.0.publications_until.is_none();
+            self.acts_as_target() && self.0.is_service(target) && self.0.publications_until.is_none();
 
         match spec.action {
             Action::Replay | Action::Discard => self.0.manages(target) || is_target,
@@ -139,8 +138,8 @@ impl Caller {
         Err(Problem::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin))
     }
 
-    fn is_acting_service(&self) -> bool {
-        self.0.service.is_some() && ACTING_SCOPES.iter().any(|scope| self.0.has_scope(*scope))
+    fn acts_as_target(&self) -> bool {
+        self.0.service.is_some() && TARGET_SCOPES.iter().any(|scope| self.0.has_scope(*scope))
     }
 
     fn manager_name(&self) -> Arc<str> {

@@ -155,8 +155,14 @@ async fn scopes() {
             Call::get("/api/v1/dead-letters/groups"),
             &[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin],
         ),
-        (Call::post("/api/v1/dead-letters/jobs").text("{}"), &[Scope::MessagesAdmin]),
-        (Call::get("/api/v1/dead-letters/jobs"), &[Scope::MessagesAdmin]),
+        (
+            Call::post("/api/v1/dead-letters/jobs").text("{}"),
+            &[Scope::MessagesAdmin, Scope::MessagesReceive, Scope::ServicesRegister],
+        ),
+        (
+            Call::get("/api/v1/dead-letters/jobs"),
+            &[Scope::MessagesAdmin, Scope::MessagesReceive, Scope::ServicesRegister],
+        ),
         (Call::post("/api/v1/messages/jobs").text("{}"), &[Scope::MessagesAdmin]),
         (Call::get("/api/v1/messages/jobs"), &[Scope::MessagesAdmin]),
         (Call::post("/api/v1/services/register").text("{}"), &[Scope::ServicesRegister, Scope::ClusterAdmin]),

@@ -190,7 +190,11 @@ impl World {
             world.words.extend(word.map(|word| (word, response.json()["id"].as_str().unwrap().to_owned())));
         }
         let dead = world.fill("DEAD").parse().unwrap();
-        world.harness.fakes.store.records.lock().get_mut(&dead).unwrap().status = Status::DeadLetter;
+        world.harness.fakes.store.records.lock().entry(dead).and_modify(|record| {
+            record.status = Status::DeadLetter;
+            record.dead_reason = Some("rejected".into());
+            record.processed_at = Some(record.message.created_at);
+        });
 
         let mut rule = json!({"senders": [{"service": "shop"}], "mode": mode});
         world.harness.set_rule("services/stock", &rule).await.expect(201);

@@ -219,7 +219,7 @@ export interface components {
        * @example breaker.force_open
        */
       action: string;
-      /** @description Who: the subject of the token. */
+      /** @description Who: the subject of the token. For a named issuer: `ISSUER#SUB`, and the person's address or name. */
       actor: string;
       /**
        * Format: date-time
@@ -231,7 +231,7 @@ export interface components {
        * @description Its id.
        */
       id: string;
-      /** @description Why, in the operator's words. */
+      /** @description Why, in the operator's words. For `access.rule`, `erasure.end`, `job.start` and `job.end`: the rule, the filter or the counts. */
       reason?: string | null;
       /**
        * @description The affected service, message or node.
@@ -1315,6 +1315,11 @@ export interface components {
       /** @description The messages whose content is gone, since this call or earlier. */
       erased: string[];
       /**
+       * Format: date-time
+       * @description Set if the search for resends has stopped at this time. Later ones keep their content: erase them with a job.
+       */
+      resends_searched_to?: string | null;
+      /**
        * Format: uuid
        * @description The saga whose contents and replies are gone.
        */
@@ -1411,7 +1416,7 @@ export interface components {
       /**
        * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
        *     `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-       *     `access_denied`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       *     `access_denied`, `outbox`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1459,6 +1464,21 @@ export interface components {
       target: string;
       /** @description The whole period. */
       traffic: components["schemas"]["TrafficStats"];
+    };
+    /** @description An entry of the setting `auth.grants`. */
+    GrantView: {
+      /** @description The group that it is for. */
+      group?: string | null;
+      /** @description The name of the issuer. */
+      issuer: string;
+      /** @description What it lets the caller manage. */
+      manages: string[];
+      /** @description The scopes that it gives. */
+      scopes: string[];
+      /** @description The service that it lets the caller speak for. */
+      service?: string | null;
+      /** @description The `sub` that it is for. */
+      subject?: string | null;
     };
     /**
      * @description A group of nodes that replicate the same data.
@@ -2438,6 +2458,40 @@ export interface components {
      * @enum {string}
      */
     OpenSagaStatus: "running" | "compensating" | "stuck";
+    /**
+     * @description What the relays of a service report about its outbox table.
+     * @enum {string}
+     */
+    OutboxStatus: "working" | "stopped" | "stuck" | "failing" | "shared" | "silent";
+    /** @description What the relays of a service report about its table `hub_outgoing`. */
+    OutboxView: {
+      /** @description The status and what to do, in one sentence. */
+      explanation: string;
+      /**
+       * Format: int32
+       * @description The age of the first row at the time of the report.
+       */
+      oldest_seconds: number;
+      /**
+       * Format: int32
+       * @description Those of them that the hub has refused.
+       */
+      refused_rows: number;
+      /** @description How many relays run. */
+      relays: number;
+      /**
+       * Format: int32
+       * @description The rows that wait, up to 10,000. With several tables, the figures are those of the worst.
+       */
+      rows: number;
+      /**
+       * Format: date-time
+       * @description Since when the status holds, if that is known.
+       */
+      since?: string | null;
+      /** @description All but `working` and `stopped` need an operator. */
+      status: components["schemas"]["OutboxStatus"] | string;
+    };
     /** @description The outcome, for a participant that asks for it. */
     OutcomeView: {
       /**
@@ -2836,6 +2890,53 @@ export interface components {
       url?: string | null;
       /** @description Version of the service, for information. */
       version?: string | null;
+    };
+    /**
+     * @description The state of one relay. It holds nothing of what the rows say.
+     * @example {
+     *       "failing_seconds": 0,
+     *       "oldest_seconds": 12,
+     *       "refused_rows": 1,
+     *       "relay_id": "5f0c",
+     *       "rows": 3,
+     *       "service": "character",
+     *       "stopped": false
+     *     }
+     */
+    RelayReportInput: {
+      /**
+       * Format: int32
+       * @description For how long its rounds have failed.
+       */
+      failing_seconds: number;
+      /**
+       * Format: int32
+       * @description The age of the first row.
+       */
+      oldest_seconds: number;
+      /**
+       * Format: int32
+       * @description Those of them that the hub has refused.
+       */
+      refused_rows: number;
+      /** @description New with each start of the relay; 1 to 100 bytes. */
+      relay_id: string;
+      /**
+       * Format: int32
+       * @description The rows in the table. A relay counts up to 10,000.
+       */
+      rows: number;
+      /** @description The sender of the rows; by default the service of the token. */
+      service?: string | null;
+      /** @description Whether it was told to stop, and sends no further report. */
+      stopped: boolean;
+      /** @description The same for all relays of a table; 1 to 100 bytes. Left out until the relay has read the table. */
+      table_id?: string | null;
+    };
+    /** @description The response to a report. */
+    RelayReportView: {
+      /** @description Another service whose relay reads the same table. */
+      shared_with?: string | null;
     };
     /**
      * @description A lease under which no work was begun.
@@ -3628,6 +3729,7 @@ export interface components {
        * @description How long its oldest due message has waited; null if none is due.
        */
       oldest_due_seconds: number | null;
+      outbox?: components["schemas"]["OutboxView"] | null;
       /** @description Whether its deliveries are paused. */
       paused: boolean;
       /** @description As for a flow, but with the messages of all senders. */
@@ -3724,13 +3826,23 @@ export interface components {
     };
     /** @description Who calls, and what they may do. */
     SessionView: {
+      /** @description The grants that its rights come from. */
+      grants?: components["schemas"]["GrantView"][];
+      /** @description The groups in that token. A session has only those with a grant. */
+      groups?: string[];
+      /** @description For a token of a named issuer: that name, `#` and the `sub`. A revocation takes it as a subject. */
+      identity?: string | null;
+      /** @description Patterns of the services and topics that the caller manages. */
+      manages?: string[];
+      /** @description The person's address or name, if that token has one. */
+      name?: string | null;
       /** @description Whether calls need a token. If they do not, everybody may do everything. */
       needs_token: boolean;
       /** @description The token's scopes. */
       scopes: string[];
       /** @description The service that the caller speaks for; absent if the subject names none. */
       service?: string | null;
-      /** @description The token's subject. */
+      /** @description The subject that owns the caller's idempotency keys, transactions and sagas. */
       subject: string;
       /** @description The token's `jti`, by which it can be revoked. */
       token_id?: string | null;

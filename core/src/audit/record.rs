@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hub_types::access::MANAGER_PREFIX;
 use uuid::Uuid;
 
 use crate::breaker::{Initiator, Mode, Transition, TransitionReason};
@@ -47,7 +48,7 @@ impl Record {
         Self {
             id: id(at, StableHash::default().text(action).number(job.id.0).finish()),
             at,
-            actor: Arc::clone(&job.spec.by),
+            actor: without_role(&job.spec.by),
             action: action.into(),
             target: job.id.to_string().into(),
             reason: Some(details.into()),
@@ -73,12 +74,17 @@ impl Record {
         Some(Self {
             id: id(transition.at, hash),
             at: transition.at,
-            actor: actor.clone(),
+            actor: without_role(actor),
             action: action.into(),
             target: service.as_str().into(),
             reason: reason.clone(),
         })
     }
+}
+
+/// A person has one name in the log, whether a manager or an operator.
+fn without_role(by: &str) -> Arc<str> {
+    by.strip_prefix(MANAGER_PREFIX).unwrap_or(by).into()
 }
 
 /// A UUIDv7 of this time; the other bits come from the hash.

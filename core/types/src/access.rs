@@ -9,6 +9,9 @@ use crate::id::ServiceName;
 /// The message type under which a rule allows a sender to enlist the service in its transactions.
 pub const ENLIST_TYPE: &str = "hub.transaction";
 
+/// Begins the name that a manager's pause, breaker setting or job is stored with. Without it, that is an operator's decision.
+pub const MANAGER_PREFIX: &str = "manager ";
+
 /// Who may send to a service or a topic, and who may subscribe to a topic. In all patterns, `*` stands for any characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

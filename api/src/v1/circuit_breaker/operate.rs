@@ -69,11 +69,7 @@ pub(super) async fn propose(
         let current = record(&hub.read_control(true, hub.deadline()).await?, &service);
         require_breaker_change(&current, &what)?;
         // An operator may decide before this command applies, which begins a later epoch.
-        request.if_epoch = Some(
-            request
-                .if_epoch
-                .map_or(current.epoch, |epoch| if epoch > current.epoch { u64::MAX } else { epoch }),
-        );
+        request.if_epoch.get_or_insert(current.epoch);
     }
 
     change.set_resource(&service);

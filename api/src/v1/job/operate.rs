@@ -168,7 +168,11 @@ const fn audit_action(action: Action) -> &'static str {
 
 /// The target of the action in the audit log.
 fn audit_target(spec: &JobSpec) -> String {
-    spec.selector.target.as_ref().map_or_else(|| "all services".to_owned(), ToString::to_string)
+    match &spec.selector.target {
+        Some(target) => target.to_string(),
+        None if spec.selector.ids.is_empty() => "all services".to_owned(),
+        None => "messages by id".to_owned(),
+    }
 }
 
 fn job_from_reply(changed: ChangeResult) -> Result<Arc<Job>, Problem> {

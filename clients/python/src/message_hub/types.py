@@ -365,6 +365,19 @@ class FieldProblem(TypedDict):
     pointer: str
 
 
+class GrantView(TypedDict):
+    """
+    An entry of the setting `auth.grants`.
+    """
+
+    group: NotRequired[str | None]
+    issuer: str
+    manages: list[str]
+    scopes: list[str]
+    service: NotRequired[str | None]
+    subject: NotRequired[str | None]
+
+
 Group: TypeAlias = Literal['control', 'messages']
 
 
@@ -618,6 +631,25 @@ NodeRole: TypeAlias = Literal['voter', 'learner']
 OpenSagaStatus: TypeAlias = Literal['running', 'compensating', 'stuck']
 
 
+OutboxStatus: TypeAlias = Literal[
+    'working', 'stopped', 'stuck', 'failing', 'shared', 'silent'
+]
+
+
+class OutboxView(TypedDict):
+    """
+    What the relays of a service report about its table `hub_outgoing`.
+    """
+
+    explanation: str
+    oldest_seconds: int
+    refused_rows: int
+    relays: int
+    rows: int
+    since: NotRequired[str | None]
+    status: OutboxStatus | str
+
+
 OverlapPolicy: TypeAlias = Literal['allow', 'skip']
 
 
@@ -695,6 +727,29 @@ class ReceiveInput(TypedDict):
     lease_seconds: NotRequired[int | None]
     max: NotRequired[int | None]
     wait_seconds: NotRequired[int | None]
+
+
+class RelayReportInput(TypedDict):
+    """
+    The state of one relay. It holds nothing of what the rows say.
+    """
+
+    failing_seconds: int
+    oldest_seconds: int
+    refused_rows: int
+    relay_id: str
+    rows: int
+    service: NotRequired[str | None]
+    stopped: bool
+    table_id: NotRequired[str | None]
+
+
+class RelayReportView(TypedDict):
+    """
+    The response to a report.
+    """
+
+    shared_with: NotRequired[str | None]
 
 
 class ReleaseInput(TypedDict):
@@ -1014,6 +1069,11 @@ class SessionView(TypedDict):
     Who calls, and what they may do.
     """
 
+    grants: NotRequired[list[GrantView]]
+    groups: NotRequired[list[str]]
+    identity: NotRequired[str | None]
+    manages: NotRequired[list[str]]
+    name: NotRequired[str | None]
     needs_token: bool
     scopes: list[str]
     service: NotRequired[str | None]
@@ -1643,6 +1703,7 @@ class ErasureView(TypedDict):
     """
 
     erased: list[str]
+    resends_searched_to: NotRequired[str | None]
     saga_id: NotRequired[str | None]
     skipped: list[SkippedMessageView]
 
@@ -2151,6 +2212,7 @@ class ServiceStats(TypedDict):
     mode: NotRequired[str | None]
     name: str
     oldest_due_seconds: int | None
+    outbox: NotRequired[OutboxView | None]
     paused: bool
     severity: NotRequired[Severity | str | None]
     sparkline: list[float]
