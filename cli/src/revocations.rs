@@ -59,7 +59,7 @@ struct RevocationArgs {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct TokenSelection {
-    /// The tokens of this service, or with this `sub`.
+    /// The tokens of this service, or with this `sub`. For one of auth.issuers, write ISSUER#SUB.
     #[arg(long, value_name = "NAME")]
     subject: Option<String>,
     /// The token with this `jti`.
@@ -83,7 +83,14 @@ fn read_token_id(file: &str) -> Result<String, Failure> {
     let claims =
         claims.ok_or_else(|| Failure::Usage(format!("{file} must hold one token, and nothing else")))?;
 
-    let no_id = || Failure::Usage(format!("the token has no id (jti): use --subject {}", claims["sub"]));
+    let subject = if token::is_from_provider(&text) {
+        format!(
+            "with the identity that `message-hub whoami --token-file {file}` shows, or else with its subject"
+        )
+    } else {
+        claims["sub"].to_string()
+    };
+    let no_id = || Failure::Usage(format!("the token has no id (jti): use --subject {subject}"));
     claims["jti"].as_str().map(str::to_owned).ok_or_else(no_id)
 }
 

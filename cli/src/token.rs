@@ -9,6 +9,7 @@ use hub_core::id::ServiceName;
 use hub_core::parse;
 use hub_devtools::token::Claims;
 use hub_node::config::{self, ServeFlags, file_name};
+use message_hub_client::{Call, Client};
 use secrecy::{ExposeSecret, SecretString};
 
 use super::arg_parsers::{self, Scopes};
@@ -98,6 +99,25 @@ fn normalize_key(text: &str) -> SecretString {
     key.into()
 }
 
+/// The service that a token speaks for. For a provider's token, only the hub knows that.
+pub(super) async fn service(
+    client: &Client,
+    token: Option<&SecretString>,
+) -> Result<Option<String>, Failure> {
+    if !token.is_some_and(|token| is_from_provider(token.expose_secret())) {
+        return Ok(token.and_then(subject));
+    }
+
+    let session: serde_json::Value = client.send(Call::get("/api/v1/session")).await?.json()?;
+    Ok(session["service"].as_str().map(str::to_owned))
+}
+
+/// The cluster signs its own tokens with HS256, and no provider can.
+pub(super) fn is_from_provider(token: &str) -> bool {
+    let header = parse::token(token).ok().and_then(|token| decode_part(token, 0));
+    header.is_some_and(|header| header["alg"] != "HS256")
+}
+
 /// The service that a token speaks for. The token is not checked here: the hub does that.
 pub(super) fn subject(token: &SecretString) -> Option<String> {
     unverified_claims(token.expose_secret())?.get("sub")?.as_str().map(str::to_owned)
@@ -105,9 +125,13 @@ pub(super) fn subject(token: &SecretString) -> Option<String> {
 
 /// `None` if the text is no token.
 pub(super) fn unverified_claims(token: &str) -> Option<serde_json::Value> {
+    decode_part(token, 1)
+}
+
+fn decode_part(token: &str, index: usize) -> Option<serde_json::Value> {
     use base64::Engine as _;
 
-    let payload = token.split('.').nth(1)?;
+    let payload = token.split('.').nth(index)?;
     let json = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(payload).ok()?;
     serde_json::from_slice(&json).ok()
 }

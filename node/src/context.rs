@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use hub_api::auth::Verifier;
 use hub_core::error::code;
 use hub_core::port::{Clock, IdSource, Tracer};
 use hub_core::stats::Recorder;
@@ -37,6 +38,8 @@ pub(crate) struct NodeContext {
     pub tasks: Tasks,
     /// The id of the database that stores the messages; set once the database was reached.
     pub database_id: Arc<OnceLock<u128>>,
+    /// Verifies tokens; set during the start, unless calls need none.
+    pub verifier: Option<Arc<Verifier>>,
     /// Encrypts the ports.
     pub tls: NodeTls,
     /// Records spans, if there is a trace collector; set once the node knows its id.
@@ -63,7 +66,19 @@ impl NodeContext {
         let database_id = Arc::default();
         let tracer = None;
         let stats = Recorder::new(Arc::clone(&clock) as Arc<dyn Clock>);
-        Ok(Self { config, settings, registry, clock, ids, stats, tasks, database_id, tls, tracer })
+        Ok(Self {
+            config,
+            settings,
+            registry,
+            clock,
+            ids,
+            stats,
+            tasks,
+            database_id,
+            verifier: None,
+            tls,
+            tracer,
+        })
     }
 
     /// The clocks as a port.
@@ -111,9 +126,10 @@ pub(crate) fn metrics_error(error: prometheus::Error) -> CodedError {
 
 #[cfg(test)]
 mod tests {
+    use hub_node_workers::lifecycle::{OnCancel, OnError, TaskKind};
+
     use super::*;
     use crate::config::{Inputs, load};
-    use hub_node_workers::lifecycle::{OnCancel, OnError, TaskKind};
 
     #[tokio::test]
     async fn a_start_that_would_wait_for_ever_ends_with_the_failure_of_a_task() {

@@ -17,6 +17,7 @@ use hub_raft::{ControlGroup, Group, View};
 use hub_storage::sqlite::{Reader, SqliteMachine};
 use tokio::sync::watch;
 
+use crate::auth::keys_check;
 use crate::context::NodeContext;
 
 /// The Raft group that stores messages on the nodes themselves.
@@ -43,11 +44,12 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// The checks of the store, of the results of deliveries, and of the certificates.
+    /// The checks of the store, of the results of deliveries, of the certificates, and of the keys for tokens.
     pub(crate) fn checks(&self, context: &NodeContext) -> StoreChecks {
         let store = Arc::clone(&self.messages.checks);
         let delivery = self.delivery.clone();
         let tls = context.tls.clone();
+        let verifier = context.verifier.clone();
         let distance = self.distance.clone();
         let control = self.control.clone();
         let messages = self.messages.group.clone();
@@ -60,6 +62,7 @@ impl Groups {
             checks.extend(delivery.results_check());
             checks.extend(distance.borrow().clone());
             checks.extend(tls.checks());
+            checks.extend(verifier.as_deref().and_then(keys_check));
             checks
         })
     }

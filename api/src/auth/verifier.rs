@@ -116,6 +116,14 @@ impl Verifier {
         caller.grants.iter().all(|grant| trust.grants.contains(grant))
     }
 
+    /// The settings of the providers whose keys this node has never had.
+    pub fn providers_without_keys(&self) -> Vec<String> {
+        let trust = self.current();
+        let named = trust.issuers.iter().filter(|(_, issuer)| issuer.keys.lacks_provider());
+        let main = trust.keys.lacks_provider().then(|| "[auth]".to_owned());
+        main.into_iter().chain(named.map(|(name, _)| format!("[auth.issuers.{name}]"))).collect()
+    }
+
     fn current(&self) -> Arc<Trust> {
         Arc::clone(&self.trust.lock())
     }

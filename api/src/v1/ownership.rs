@@ -107,13 +107,25 @@ impl Caller {
     }
 
     pub(super) fn can_see_job(&self, job: &Job) -> bool {
-        self.0.has_scope(Scope::MessagesAdmin)
-            || self.may_run(&job.spec)
-            || job.spec.by == self.manager_name()
+        self.0.has_scope(Scope::MessagesAdmin) || self.may_run(&job.spec) || job.spec.by == self.author_name()
+    }
+
+    /// Of the jobs that it sees, a service stops its own, and a manager also those of the service and of other managers.
+    pub(super) fn require_job_stop(&self, job: &Job) -> Result<(), Problem> {
+        let JobSpec { by, selector, .. } = &job.spec;
+        let managed = selector.target.as_ref().filter(|target| self.0.manages(target));
+        let is_of_team =
+            managed.is_some_and(|target| by.starts_with(MANAGER_PREFIX) || **by == *target.as_str());
+        if self.0.has_scope(Scope::MessagesAdmin) || *by == self.author_name() || is_of_team {
+            return Ok(());
+        }
+
+        let detail = format!("{by} has started this job: stopping it needs the scope messages:admin");
+        Err(Problem::new(code::SCOPE, detail).required_scope(Scope::MessagesAdmin))
     }
 
     pub(super) fn require_room_for_job(&self, state: &State) -> Result<(), Problem> {
-        let name = self.manager_name();
+        let name = self.author_name();
         if state.jobs.running().filter(|job| job.spec.by == name).count() < MAX_JOBS_PER_MANAGER {
             return Ok(());
         }
@@ -142,15 +154,19 @@ impl Caller {
         self.0.service.is_some() && TARGET_SCOPES.iter().any(|scope| self.0.has_scope(*scope))
     }
 
-    fn manager_name(&self) -> Arc<str> {
+    /// What a service decides for itself has its own name, as its pause does.
+    fn author_name(&self) -> Arc<str> {
+        if let Some(service) = self.0.service.as_ref().filter(|_| !self.is_manager()) {
+            return service.as_str().into();
+        }
         audit_text(&format!("{MANAGER_PREFIX}{}", self.0.actor())).unwrap_or_default()
     }
 }
 
 impl ChangeRequest {
-    /// The name that a decision is stored with. A caller without the `operator` scope decides as a manager.
+    /// The name that a decision is stored with. It shows whether the caller had the `operator` scope.
     pub(super) fn decided_by(&self, operator: Scope) -> Arc<str> {
-        if self.caller.0.has_scope(operator) { self.actor() } else { self.caller.manager_name() }
+        if self.caller.0.has_scope(operator) { self.actor() } else { self.caller.author_name() }
     }
 }
 

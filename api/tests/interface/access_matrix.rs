@@ -445,3 +445,16 @@ async fn a_service_that_an_enforced_rule_shuts_out_cannot_delete_the_topic() {
         world.harness.call(call).await.expect(status);
     }
 }
+
+#[tokio::test]
+async fn a_manager_stops_the_job_of_its_service_but_not_the_other_way_round() {
+    let world = World::managed().await;
+    let worker = token("stock", &[Scope::MessagesReceive]);
+    let as_worker = |line, body| world.harness.call(world.call(line, body).token(&worker));
+    as_worker("POST /dead-letters/jobs", r#"{"action": "replay", "filter": {"service": "stock"}}"#)
+        .await
+        .expect(202);
+
+    as_worker("DELETE /dead-letters/jobs/1", "").await.rejected(code::SCOPE);
+    world.manage(TEAM, "DELETE /dead-letters/jobs/3", "").await.expect(200);
+}

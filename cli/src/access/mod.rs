@@ -44,6 +44,9 @@ enum Command {
         /// How far back.
         #[arg(long, default_value = "24h", value_parser = ["15m", "1h", "24h"])]
         range: String,
+        /// Only those to or from this service or topic.
+        #[arg(long, value_name = "NAME")]
+        service: Option<ServiceName>,
     },
 }
 
@@ -140,8 +143,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             output::note(&format!("deleted the rule of {name}: everyone is allowed"));
             Ok(())
         }
-        Command::Denials { range } => {
-            let denials = read_denials(&client, range).await?;
+        Command::Denials { range, service } => {
+            let denials = read_denials(&client, range, service.as_ref()).await?;
             let row = |DenialCount { denial, count }: &DenialCount| {
                 let result = if denial.is_enforced() { "refused" } else { "reported" };
                 vec![count.to_string(), result.to_owned(), denial.to_string()]
@@ -165,7 +168,11 @@ fn opened_actions(old: &AccessRule, new: &AccessRule) -> Vec<&'static str> {
 }
 
 /// Says what the counts cover, because people enforce a rule once the list is empty.
-async fn read_denials(client: &Client, range: &str) -> Result<Vec<DenialCount>, Error> {
+async fn read_denials(
+    client: &Client,
+    range: &str,
+    service: Option<&ServiceName>,
+) -> Result<Vec<DenialCount>, Error> {
     #[derive(Deserialize)]
     struct DenialStats {
         #[serde(default)]
@@ -173,8 +180,9 @@ async fn read_denials(client: &Client, range: &str) -> Result<Vec<DenialCount>, 
         coverage: Value,
     }
 
+    let filter = service.map(|name| format!("&service={name}")).unwrap_or_default();
     let DenialStats { denials, coverage } =
-        client.send(Call::get(format!("/api/v1/stats?range={range}"))).await?.json()?;
+        client.send(Call::get(format!("/api/v1/stats?range={range}{filter}"))).await?.json()?;
     let nodes = coverage["nodes"].as_array().into_iter().flatten();
 
     for node in nodes.clone().filter(|node| node["error"].is_string()) {

@@ -234,7 +234,7 @@ async fn add_transactions(client: &Client, limit: usize, seen: &mut SeenTypes) -
         }
     }
 
-    for DenialCount { denial, .. } in read_denials(client, "24h").await? {
+    for DenialCount { denial, .. } in read_denials(client, "24h", None).await? {
         if !denial.is_enforced() && denial.message_type.as_deref() == Some(ENLIST_TYPE) {
             seen.add(denial.service.as_str(), &denial.target, ENLIST_TYPE);
         }

@@ -96,7 +96,7 @@ pub(super) async fn run(
     message: &Send,
     token: Option<&SecretString>,
 ) -> Result<(), Failure> {
-    let subject = token.and_then(token::subject);
+    let subject = token::service(client, token.filter(|_| message.sender.is_none())).await?;
     if let Some(file) = &message.file {
         if file == "-" && message.content.as_deref() == Some("-") {
             return Err(Failure::Usage("--file and --content cannot both read standard input".to_owned()));

@@ -88,6 +88,8 @@ async fn a_provider_that_is_down_is_refused_or_waited_for() -> anyhow::Result<()
     let settings = [settings[0], settings[1], secret];
     let mut node = TestNode::start(&folder.path().join("2"), &settings).await?;
     node.ready(&http).await?;
+    let (_, checks) = http.get(&format!("{}/readyz?verbose", node.url)).await?;
+    assert!(checks.to_string().contains("token_keys"), "{checks}");
     *shown.lock() = key_set(&key, "one");
     wait_until_accepted(&http, &format!("{}/api/v1/messages", node.url), &token(&key, "one")).await?;
     node.stop().await;

@@ -8,8 +8,9 @@ pub(crate) mod sso;
 use std::path::Path;
 use std::sync::Arc;
 
-use hub_api::auth::{Access, ClaimNames, Requirements, Verifier};
+use hub_api::auth::{ClaimNames, Requirements, Verifier};
 use hub_core::error::{chain, code};
+use hub_core::port::{Check, CheckStatus};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_raft::ClusterKey;
 use tracing::{info, warn};
@@ -28,15 +29,18 @@ pub(crate) const NO_AUDIENCE_REMEDY: &str = "set auth.audience to the `aud` of t
 const KEYS_TASK: TaskKind =
     TaskKind { name: "key_sets", stage: Stage::Base, on_error: OnError::Restart, on_cancel: OnCancel::Drop };
 
-/// How callers are authenticated. An identity provider's key sets are read again when they change.
+/// `None` if calls need no token. An identity provider's key sets are read again when they change.
 ///
 /// # Errors
 /// There is no key (`HUB-2002`), or one that cannot be used.
-pub(crate) async fn access(context: &NodeContext, folder: &Path) -> Result<Access, CodedError> {
+pub(crate) async fn start_verifier(
+    context: &NodeContext,
+    folder: &Path,
+) -> Result<Option<Arc<Verifier>>, CodedError> {
     let auth = &context.config.auth;
     if !auth.enabled {
         warn!("calls need no token: anyone who can reach this node may do everything");
-        return Ok(Access::open());
+        return Ok(None);
     }
 
     let mut source = KeySource::main(&context.config).saved_in(folder);
@@ -69,7 +73,20 @@ pub(crate) async fn access(context: &NodeContext, folder: &Path) -> Result<Acces
             }
         });
     }
-    Ok(Access::Tokens(verifier))
+    Ok(Some(verifier))
+}
+
+/// The node stays ready: it serves all other tokens, and its peers may lack the keys, too.
+pub(crate) fn keys_check(verifier: &Verifier) -> Option<Check> {
+    let providers = verifier.providers_without_keys();
+    (!providers.is_empty()).then(|| Check {
+        name: "token_keys",
+        status: CheckStatus::Degraded,
+        detail: format!(
+            "the keys of {} have never been fetched, so their tokens get 503: `message-hub doctor` says why",
+            providers.join(", ")
+        ),
+    })
 }
 
 /// Sessions outlast each step of a change of these keys. A node with none of them is alone, and its sessions end with it.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_api::auth::Verifier;
@@ -12,29 +13,53 @@ use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
 use oauth2::{
-    AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken, EndpointNotSet,
-    EndpointSet, ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
-    StandardRevocableToken, StandardTokenResponse, TokenUrl,
+    AccessToken, AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken,
+    EndpointNotSet, EndpointSet, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken, Scope,
+    StandardRevocableToken, TokenResponse, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use url::Url;
 
 use super::identity_provider::Provider;
-use crate::config::{Config, is_safe_for_keys};
+use crate::config::{Config, Issuer, is_safe_for_keys};
 use crate::settings::Settings;
 
+/// What the hub reads of a token response. Some providers give the other fields wrong types, such as a text for `expires_in`.
 #[derive(Debug, Serialize, Deserialize)]
-struct IdTokenField {
+struct IdTokenResponse {
+    access_token: AccessToken,
     id_token: String,
 }
 
-impl ExtraTokenFields for IdTokenField {}
+impl TokenResponse for IdTokenResponse {
+    type TokenType = BasicTokenType;
+
+    fn access_token(&self) -> &AccessToken {
+        &self.access_token
+    }
+
+    fn token_type(&self) -> &BasicTokenType {
+        &BasicTokenType::Bearer
+    }
+
+    fn expires_in(&self) -> Option<Duration> {
+        None
+    }
+
+    fn refresh_token(&self) -> Option<&RefreshToken> {
+        None
+    }
+
+    fn scopes(&self) -> Option<&Vec<Scope>> {
+        None
+    }
+}
 
 /// A client with an authorization endpoint and a token endpoint.
 type OidcClient = Client<
     BasicErrorResponse,
-    StandardTokenResponse<IdTokenField, BasicTokenType>,
+    IdTokenResponse,
     BasicTokenIntrospectionResponse,
     StandardRevocableToken,
     BasicRevocationErrorResponse,
@@ -87,7 +112,9 @@ impl SingleSignOn for OpenIdConnect {
         let is_from_issuer =
             caller.identity.as_ref().map(|identity| &identity.issuer) == config.ui_sso.issuer.as_ref();
         let decoded = jsonwebtoken::dangerous::insecure_decode::<Value>(&id_token);
-        if !is_from_issuer || !decoded.is_ok_and(|token| token.claims["nonce"] == attempt.nonce) {
+        if !is_from_issuer
+            || !decoded.is_ok_and(|token| is_for_attempt(&token.claims, &config, &attempt.nonce))
+        {
             return Err("the provider's ID token does not belong to this sign-in".to_owned());
         }
 
@@ -99,6 +126,16 @@ impl SingleSignOn for OpenIdConnect {
 
 fn origin(config: &Config) -> Option<String> {
     Some(Url::parse(config.ui_sso.url.as_ref()?).ok()?.origin().ascii_serialization())
+}
+
+fn configured_issuer(config: &Config) -> Option<&Issuer> {
+    config.auth.issuers.0.get(config.ui_sso.issuer.as_ref()?)
+}
+
+/// With several audiences, `azp` says which client has asked for the token.
+fn is_for_attempt(claims: &Value, config: &Config, nonce: &str) -> bool {
+    let client_id = configured_issuer(config).map(|issuer| issuer.audience.as_str());
+    claims["nonce"] == nonce && claims.get("azp").is_none_or(|party| party.as_str() == client_id)
 }
 
 /// Returns the ID token.
@@ -113,13 +150,13 @@ async fn exchange_code(config: &Config, code: String, code_verifier: String) -> 
         .exchange_code(AuthorizationCode::new(code))
         .set_pkce_verifier(PkceCodeVerifier::new(code_verifier));
     match request.request_async(&http).await {
-        Ok(response) => Ok(response.extra_fields().id_token.clone()),
+        Ok(response) => Ok(response.id_token),
         Err(error) => Err(format!("the provider gave no ID token: {}", chain(&error))),
     }
 }
 
 async fn discover_client(config: &Config) -> Result<(OidcClient, Provider), String> {
-    let issuer = config.ui_sso.issuer.as_ref().and_then(|name| config.auth.issuers.0.get(name));
+    let issuer = configured_issuer(config);
     let (issuer, origin) =
         issuer.zip(origin(config)).ok_or("this node has no settings for single sign-on")?;
     let provider = Provider::named(config, issuer);

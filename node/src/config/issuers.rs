@@ -47,6 +47,13 @@ impl Issuer {
             }
         }
 
+        if self.issuer.contains("/.well-known/") {
+            return Err((
+                "issuer",
+                "must be the `iss` of the tokens: leave out /.well-known/ and what follows",
+            ));
+        }
+
         match (&self.jwks_url, &self.jwks_file) {
             (Some(_), Some(_)) => Err(("jwks_file", "cannot be combined with jwks_url")),
             (Some(url), None) if !is_safe_for_keys(url) => Err(("jwks_url", HTTPS_ONLY)),

@@ -48,6 +48,8 @@ pub(super) struct CertificateCollector {
     rest: Arc<Tls>,
     /// Those that stay in use until the node restarts, by setting.
     fixed: Vec<(&'static str, Expiries)>,
+    /// Deliveries read this file for each new connection.
+    client_certificate: Option<PathBuf>,
     expiry: IntGaugeVec,
     /// One reader at a time.
     collect_lock: Mutex<()>,
@@ -65,7 +67,14 @@ impl CertificateCollector {
         )?;
         let files = read_at_start(config).into_iter();
         let fixed = files.filter_map(|(setting, path)| Some((setting, expiries_in(&path)?))).collect();
-        Ok(Self { raft, rest, fixed, expiry, collect_lock: Mutex::default() })
+        Ok(Self {
+            raft,
+            rest,
+            fixed,
+            client_certificate: config.delivery.cert_file.clone(),
+            expiry,
+            collect_lock: Mutex::default(),
+        })
     }
 }
 
@@ -77,12 +86,16 @@ impl Collector for CertificateCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         let _reading = self.collect_lock.lock();
         self.expiry.reset();
-        let ports = [
+        let current = [
             ("raft.tls.cert_file", expiries_of(&self.raft.chain())),
             ("raft.tls.ca_file", expiries_of(&self.raft.authorities())),
             ("rest.tls.cert_file", expiries_of(&self.rest.chain())),
+            (
+                "delivery.cert_file",
+                self.client_certificate.as_deref().and_then(expiries_in).unwrap_or_default(),
+            ),
         ];
-        for (setting, ends) in ports.iter().chain(&self.fixed) {
+        for (setting, ends) in current.iter().chain(&self.fixed) {
             for (number, end) in (1_u32..).zip(ends) {
                 if let Some(end) = end {
                     self.expiry.with_label_values(&[*setting, number.to_string().as_str()]).set(*end);

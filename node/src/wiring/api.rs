@@ -69,8 +69,6 @@ pub(crate) struct Parts {
     pub backups: Arc<dyn Backups>,
     /// Which URLs may be registered.
     pub targets: TargetPolicy,
-    /// How callers are authenticated.
-    pub access: Access,
 }
 
 /// Starts the server. Returns the handle that sends clients elsewhere before the node ends.
@@ -106,7 +104,7 @@ pub(crate) fn start(
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         urls: Arc::new(move |url| targets.check_url(url)),
-        access: parts.access.clone(),
+        access: context.verifier.clone().map_or_else(Access::open, Access::Tokens),
         tracer: context.tracer.clone(),
         registry: context.registry.clone(),
         options: context.settings.select(options),
@@ -123,14 +121,13 @@ pub(crate) fn start(
     });
     let mut server = Server::new(hub, server_options(context), context.dyn_clock(), TaskTracker::new());
     if *context.settings.select(|config| config.ui.enabled).get() {
-        let sso = match parts.access {
-            Access::Tokens(verifier) => Some(Arc::new(OpenIdConnect {
+        let sso = context.verifier.clone().map(|verifier| {
+            Arc::new(OpenIdConnect {
                 settings: context.settings.clone(),
                 verifier,
                 clock: context.dyn_clock(),
-            }) as _),
-            Access::Open(_) => None,
-        };
+            }) as _
+        });
         let settings = hub_console::Settings {
             version: Options::default().version,
             session_cookie: SESSION_COOKIE,

@@ -115,7 +115,7 @@ impl Node {
         auth::check_token_key(&context.config)?;
         let admission = Admission::new(&context, auth::cluster_key(&context)?);
         let mut folder = open_data_folder(&context)?;
-        let access = auth::access(&context, folder.path()).await?;
+        context.verifier = auth::start_verifier(&context, folder.path()).await?;
         let listeners = address::bind(&context.config).await?;
         let own_ports = listeners.ports();
         let (startup, startup_closed) = StartupServer::open(&context, &listeners)?;
@@ -179,7 +179,6 @@ impl Node {
             breaker_peers: Arc::new(BreakerRpc::new(&transport)),
             node_stats: Arc::new(share_stats(&context, &transport, folder.path())),
             targets,
-            access,
         };
         // The API takes over the listener once the startup server has sent its last response.
         startup.close();

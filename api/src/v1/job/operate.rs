@@ -25,7 +25,6 @@ use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::control::{ChangeRequest, ChangeResult, unexpected_reply};
 use crate::v1::message::find;
-use crate::v1::ownership::require_manager_decision;
 
 /// Largest body: a thousand ids, and white space.
 const MAX_BODY: usize = 128 << 10;
@@ -247,9 +246,7 @@ async fn stop(
         .get(id)
         .filter(|job| kind.includes(job) && change.caller.can_see_job(job))
         .ok_or(Refusal::NoJob)?;
-    if !change.caller.0.has_scope(Scope::MessagesAdmin) {
-        require_manager_decision(Some(&job.spec.by), "this job", Scope::MessagesAdmin)?;
-    }
+    change.caller.require_job_stop(job)?;
 
     let by = change.actor();
     let at = hub.clock.now();
