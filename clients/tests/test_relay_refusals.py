@@ -69,3 +69,17 @@ def test_a_row_with_broken_json_blocks_its_key(server, outbox, target):
         outbox.execute("DELETE FROM hub_outgoing WHERE status = 'refused'")
         outbox.wait_for()
     assert sorted(contents(target)) == sorted(broken)
+
+
+@pytest.mark.parametrize("mode", ["", "DEFERRABLE INITIALLY DEFERRED"])
+def test_a_row_that_a_foreign_key_keeps_is_sent_once_and_holds_up_no_other(server, outbox, target, mode):
+    outbox.insert(*(message(target, number, "a") for number in range(5)))
+    outbox.execute(f"CREATE TABLE receipts (outgoing_id BIGINT REFERENCES hub_outgoing (id) {mode})")
+    outbox.execute("INSERT INTO receipts VALUES (2)")
+
+    with outbox.relay(server.env) as relay:
+        relay.expect("row 2 .*is sent, but cannot be deleted")
+        outbox.wait_for("refused")
+
+    assert outbox.column("retry_at") == [None]
+    assert contents(target) == list(range(5))

@@ -99,6 +99,7 @@ def test_relays_of_two_services_on_one_table_refuse_rows_without_a_sender(server
         outbox.insert(message(target, "unnamed"))
         outbox.wait_for("refused")
         assert "sender_service" in outbox.column("last_error")[0]
+        assert outbox.column("retry_at") == [None]
 
     assert drain(target) == []
 

@@ -7,7 +7,7 @@ use hub_storage::outgoing::{BlockedRow, Charset, RefusedRow, RowChanges};
 use message_hub_client::Problem;
 use serde_json::json;
 
-use super::entry::{ParsedRow, storable};
+use super::entry::{ParsedRow, Refusal, storable};
 use super::saga::SagaStart;
 use crate::batch_policy::{is_batch_refusal, is_key_reused};
 use crate::output;
@@ -24,13 +24,6 @@ enum SendOutcome {
     Accepted,
     Expired,
     Refused(Refusal),
-}
-
-#[derive(Clone)]
-struct Refusal {
-    reason: String,
-    /// Whether the relay tries again by itself.
-    is_retried: bool,
 }
 
 /// Rows in the order of their ids.
@@ -101,18 +94,14 @@ impl Batch {
                 }
                 // A retry would succeed once the hub has forgotten the key, and deliver what the key was to prevent.
                 Some(problem) if is_key_reused(&problem) => {
-                    let reason = format!(
-                        "{}; the row is not retried: delete it, or correct it and set retry_at",
-                        describe(&problem)
-                    );
-                    self.refuse(index, Refusal { reason, is_retried: false });
+                    self.refuse(index, Refusal::until_corrected(&describe(&problem)));
                 }
                 Some(problem) => {
                     let reason = describe(&problem);
                     if problem.status == 429 {
                         self.full_targets.insert(self.entries[index].target.clone(), reason.clone());
                     }
-                    self.refuse(index, Refusal { reason, is_retried: true });
+                    self.refuse(index, reason.into());
                 }
             }
         }
@@ -168,11 +157,9 @@ impl Batch {
             return false;
         }
 
-        let Some(reason) = entry.payload.as_ref().err().or_else(|| self.full_targets.get(&entry.target))
-        else {
-            return true;
-        };
-        self.refuse(index, Refusal { reason: storable(reason, MAX_REASON_CHARS), is_retried: true });
+        let full_target = || self.full_targets.get(&entry.target).cloned().map(Refusal::from);
+        let Some(refusal) = entry.payload.as_ref().err().cloned().or_else(full_target) else { return true };
+        self.refuse(index, Refusal { reason: storable(&refusal.reason, MAX_REASON_CHARS), ..refusal });
         false
     }
 

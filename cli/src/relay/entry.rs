@@ -35,12 +35,36 @@ pub(super) enum RowPayload {
     Saga(Box<SagaStart>),
 }
 
+/// Why a row stays in the table.
+#[derive(Clone, Debug)]
+pub(super) struct Refusal {
+    pub(super) reason: String,
+    /// Whether the relay tries again by itself.
+    pub(super) is_retried: bool,
+}
+
+impl Refusal {
+    /// For a row that a retry could deliver wrongly.
+    pub(super) fn until_corrected(cause: &str) -> Self {
+        Self {
+            reason: format!("{cause}; the row is not retried: delete it, or correct it and set retry_at"),
+            is_retried: false,
+        }
+    }
+}
+
+impl From<String> for Refusal {
+    fn from(reason: String) -> Self {
+        Self { reason, is_retried: true }
+    }
+}
+
 pub(super) struct ParsedRow {
     pub(super) id: RowId,
     pub(super) context: MessageContext,
     pub(super) attempts: u32,
     /// What to send, with the same bytes in each round, or why there is nothing.
-    pub(super) payload: Result<RowPayload, String>,
+    pub(super) payload: Result<RowPayload, Refusal>,
     /// The service or topic.
     pub(super) target: String,
     /// The ordering key, with the target in which it counts.
@@ -59,7 +83,7 @@ impl ParsedRow {
             Err(reason) => {
                 let text = String::from_utf8_lossy(message.as_deref().unwrap_or_default());
                 let fields = broken_json::fields(&text);
-                (Err(reason), target_and_key(|name| fields.get(name).copied()))
+                (Err(reason.into()), target_and_key(|name| fields.get(name).copied()))
             }
         };
         Self { id, context, attempts, payload, target, key: key.map(|key| charset.escape(&key)) }
@@ -79,11 +103,11 @@ fn payload(
     fields: &Fields<'_>,
     context: &MessageContext,
     sender: DefaultSender<'_>,
-) -> Result<RowPayload, String> {
+) -> Result<RowPayload, Refusal> {
     if text.len() > MAX_BATCH_BYTES {
-        Err(too_large())
+        Err(too_large().into())
     } else if !context.idempotency_key.as_deref().is_some_and(IdempotencyKey::is_valid) {
-        Err("the column idempotency_key must have 1 to 255 characters in UTF-8".to_owned())
+        Err("the column idempotency_key must have 1 to 255 characters in UTF-8".to_owned().into())
     } else if fields.contains_key("saga") {
         SagaStart::parse(text, context, sender).map(|start| RowPayload::Saga(Box::new(start)))
     } else {
@@ -104,13 +128,16 @@ pub(super) fn with_sender(
     text: &str,
     fields: &Fields<'_>,
     sender: DefaultSender<'_>,
-) -> Result<String, String> {
+) -> Result<String, Refusal> {
     let named = fields.get("sender_service").map(|value| value.get());
 
     match (sender, named, text.strip_prefix('{')) {
-        (DefaultSender::SharedWith(other), None | Some("null"), _) => Err(format!(
-            "the row has no sender_service, and a relay of {other} reads this table, too: give each service a table of its own"
-        )),
+        (DefaultSender::SharedWith(other), None | Some("null"), _) => {
+            Err(Refusal::until_corrected(&format!(
+                "the row has no sender_service, and a relay of {other} reads this table, too: give each service a table of its own, and \
+             restart its relays"
+            )))
+        }
         (DefaultSender::Named(sender), None, Some(rest)) if !fields.is_empty() => {
             Ok(format!(r#"{{"sender_service":"{sender}",{rest}"#))
         }

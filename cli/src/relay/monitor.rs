@@ -32,6 +32,8 @@ pub(super) struct Monitor {
     refused: IntCounter,
     failure: Mutex<Option<LastingFailure>>,
     summary: Mutex<Summary>,
+    /// Since when the summaries have had the same first row.
+    first_row_since: Mutex<Instant>,
     summarized: Notify,
 }
 
@@ -70,6 +72,7 @@ impl Monitor {
             refused,
             failure: Mutex::default(),
             summary: Mutex::default(),
+            first_row_since: Mutex::new(source::instant()),
             summarized: Notify::new(),
         })
     }
@@ -94,14 +97,23 @@ impl Monitor {
         self.failure.lock().as_ref().map_or(Duration::ZERO, |failure| source::instant() - failure.since)
     }
 
-    pub(super) fn record_summary(&self, summary: &Summary) {
+    pub(super) fn record_summary(&self, mut summary: Summary) {
+        let before = self.summary();
+        let now = source::instant();
+        let mut since = self.first_row_since.lock();
+        if summary.first_id.is_none() || summary.first_id != before.first_id {
+            *since = now;
+        }
+
+        // An application may write `created_at` in a local time that is hours ahead.
+        summary.oldest_seconds = summary.oldest_seconds.max((now - *since).as_secs_f64());
         self.oldest.set(summary.oldest_seconds);
-        let before = std::mem::replace(&mut *self.summary.lock(), summary.clone());
+        *self.summary.lock() = summary.clone();
         self.summarized.notify_one();
 
         // This also names a row that no round reads, such as one with an unknown status.
         let is_stuck = |summary: &Summary| summary.oldest_seconds >= STUCK_AFTER.as_secs_f64();
-        if let Some(id) = summary.first_id.filter(|_| is_stuck(summary) && !is_stuck(&before)) {
+        if let Some(id) = summary.first_id.filter(|_| is_stuck(&summary) && !is_stuck(&before)) {
             output::note(&format!("warning: row {id} has waited for over a minute"));
         }
     }

@@ -1,13 +1,12 @@
 //! Tells the hub what waits in the table, so that it can show a relay that is stuck or gone. No round waits for a report.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
 use message_hub_client::{Call, Client, Error, RelayReportInput, RelayReportView, source};
-use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -25,7 +24,8 @@ pub(super) struct Reporter {
     relay_id: String,
     service: Option<ServiceName>,
     monitor: Arc<Monitor>,
-    shared_with: Mutex<Option<ServiceName>>,
+    /// It stays set, because the other service goes on writing rows while its relay restarts.
+    shared_with: OnceLock<ServiceName>,
     is_token_refused: AtomicBool,
 }
 
@@ -40,14 +40,14 @@ impl Reporter {
             relay_id: source::request_key()?,
             service,
             monitor,
-            shared_with: Mutex::default(),
+            shared_with: OnceLock::new(),
             is_token_refused: AtomicBool::new(false),
         })
     }
 
     /// Another service whose relay reads the same table.
-    pub(super) fn shared_with(&self) -> Option<ServiceName> {
-        self.shared_with.lock().clone()
+    pub(super) fn shared_with(&self) -> Option<&ServiceName> {
+        self.shared_with.get()
     }
 
     /// Whether the hub has refused the token since the last call. An idle relay makes no other request that would show it.
@@ -64,7 +64,9 @@ impl Reporter {
             match self.send(false).await {
                 Ok(view) => {
                     failures = 0;
-                    *self.shared_with.lock() = view.shared_with;
+                    if let Some(other) = view.shared_with {
+                        self.shared_with.get_or_init(|| other);
+                    }
                 }
                 Err(error) => {
                     failures += 1;
@@ -98,6 +100,7 @@ impl Reporter {
             relay_id: self.relay_id.clone(),
             service: self.service.clone(),
             table_id: Some(summary.table_id).filter(|id| !id.is_empty()),
+            server_id: summary.server_id,
             rows: summary.rows,
             refused_rows: summary.refused_rows,
             oldest_seconds: summary.oldest_seconds as u32,

@@ -101,7 +101,7 @@ impl Relay {
         if open.summarized_at.is_none_or(|at| now >= at + interval) {
             open.summary = timeout(DATABASE_TIMEOUT, open.table.summarize()).await??;
             open.summarized_at = Some(now);
-            self.monitor.record_summary(&open.summary);
+            self.monitor.record_summary(open.summary.clone());
         }
 
         // This comes before the lock, so that a relay without a hub does not hold up one that has it.
@@ -170,8 +170,7 @@ impl Relay {
             rows.into_iter().partition(|row| self.undeleted.contains(&row.id));
         changes.accepted.extend(sent.into_iter().map(|row| row.id));
 
-        let shared_with = self.reporter.shared_with();
-        let sender = match (&shared_with, &self.default_sender) {
+        let sender = match (self.reporter.shared_with(), &self.default_sender) {
             (Some(other), _) => DefaultSender::SharedWith(other),
             (None, Some(own)) => DefaultSender::Named(own),
             (None, None) => DefaultSender::Token,

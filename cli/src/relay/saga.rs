@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::entry::{DefaultSender, parse_object, with_sender};
+use super::entry::{DefaultSender, Refusal, parse_object, with_sender};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,16 +30,16 @@ impl SagaStart {
         text: &str,
         context: &MessageContext,
         sender: DefaultSender<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Refusal> {
         let row: SagaRow<'_> =
             serde_json::from_str(text).map_err(|error| format!("the row of a saga is not valid: {error}"))?;
         let fields = parse_object(row.saga.get(), "`saga`")?;
 
         let key = row.idempotency_key.or_else(|| context.idempotency_key.clone()).unwrap_or_default();
         if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            return Err(
-                "the idempotency key of a saga must have 1 to 255 printable ASCII characters".to_owned()
-            );
+            return Err("the idempotency key of a saga must have 1 to 255 printable ASCII characters"
+                .to_owned()
+                .into());
         }
 
         // In quotes, a key keeps its spaces and its own quotes.
@@ -76,7 +76,7 @@ fn trace_headers(context: &MessageContext) -> HeaderMap {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<SagaStart, String> {
+    fn parse(text: &str) -> Result<SagaStart, Refusal> {
         let context = MessageContext {
             idempotency_key: Some("row".to_owned()),
             correlation_id: Some("order ä".to_owned()),
@@ -108,7 +108,7 @@ mod tests {
             (r#"{"saga": {}, "ordering_key": "7"}"#, "unknown field `ordering_key`"),
             (r#"{"saga": {}, "idempotency_key": "a\nb"}"#, "ASCII"),
         ] {
-            assert!(parse(text).unwrap_err().contains(cause), "{text}");
+            assert!(parse(text).unwrap_err().reason.contains(cause), "{text}");
         }
     }
 }

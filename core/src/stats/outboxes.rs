@@ -14,6 +14,9 @@ pub const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// A relay reports every few seconds. This leaves time for its restart.
 const SILENT_AFTER: Duration = Duration::from_secs(45);
 
+/// While other tables of its service are relayed, a table without a relay shows for this long. It may be gone with its replica.
+const LOST_TABLE_RETENTION: Duration = Duration::from_secs(3_600);
+
 const MAX_SERVICES: usize = 1_000;
 const MAX_RELAYS_PER_SERVICE: usize = 100;
 
@@ -46,8 +49,10 @@ impl RelayReports {
 
         // A stop stays, because an earlier report of the same relay can arrive after it.
         let reports = self.0.entry(service).or_default();
-        reports
-            .retain(|(at, old)| now < *at + SILENT_AFTER && (old.stopped || old.relay_id != report.relay_id));
+        reports.retain(|(at, old)| {
+            let retention = if old.table_id == report.table_id { SILENT_AFTER } else { LOST_TABLE_RETENTION };
+            now < *at + retention && (old.stopped || old.relay_id != report.relay_id)
+        });
         if reports.len() >= MAX_RELAYS_PER_SERVICE {
             reports.remove(0);
         }
@@ -94,8 +99,8 @@ impl Outbox {
 pub struct Outboxes {
     /// The last report of each relay.
     relays: BTreeMap<ServiceName, Vec<AgedRelayReport>>,
-    /// The services that have a live relay at each table.
-    readers: HashMap<String, Vec<ServiceName>>,
+    /// The services that have a live relay at each table of each server.
+    readers: HashMap<(String, Option<String>), Vec<ServiceName>>,
     complete_for: Duration,
 }
 
@@ -111,7 +116,11 @@ impl Outboxes {
         let mut outboxes = Self { complete_for, ..Self::default() };
         for one in reports {
             if let Some(table) = one.report.table_id.clone().filter(|_| one.is_live()) {
-                outboxes.readers.entry(table).or_default().push(one.service.clone());
+                outboxes
+                    .readers
+                    .entry((table, one.report.server_id.clone()))
+                    .or_default()
+                    .push(one.service.clone());
             }
             outboxes.relays.entry(one.service.clone()).or_default().push(one);
         }
@@ -120,41 +129,22 @@ impl Outboxes {
 
     /// Another service whose relay reads the table of this report.
     pub fn shared_with(&self, service: &ServiceName, report: &RelayReportInput) -> Option<&ServiceName> {
-        self.readers.get(report.table_id.as_ref()?)?.iter().find(|reader| *reader != service)
+        self.readers
+            .get(&(report.table_id.clone()?, report.server_id.clone()))?
+            .iter()
+            .find(|reader| *reader != service)
     }
 
     /// `None` if nothing is known about it.
     pub fn get(&self, service: &ServiceName) -> Option<Outbox> {
         let relays = self.relays.get(service)?;
-        let live = || relays.iter().filter(|relay| relay.is_live());
-        let is_long = |seconds: u32| u64::from(seconds) >= STUCK_AFTER.as_secs();
-
-        let (status, relay) = if let Some(relay) = live().find(|relay| is_long(relay.report.failing_seconds))
-        {
-            (OutboxStatus::Failing, relay)
-        } else if let Some(relay) = live().find(|relay| self.shared_with(service, &relay.report).is_some()) {
-            (OutboxStatus::Shared, relay)
-        } else if let Some(relay) =
-            live().max_by_key(|relay| (relay.report.oldest_seconds, relay.report.rows))
-        {
-            (
-                if is_long(relay.report.oldest_seconds) {
-                    OutboxStatus::Stuck
-                } else {
-                    OutboxStatus::Working
-                },
-                relay,
-            )
-        } else {
-            // A node that has restarted since then may have had a later report.
-            let last =
-                relays.iter().min_by_key(|relay| relay.age).filter(|last| last.age <= self.complete_for)?;
-            (if last.report.stopped { OutboxStatus::Stopped } else { OutboxStatus::Silent }, last)
-        };
+        let statuses = relays.iter().filter_map(|relay| Some((self.status(relay, relays)?, relay)));
+        let (status, relay) = statuses
+            .max_by_key(|(status, relay)| (rank(*status), relay.report.oldest_seconds, relay.report.rows))?;
 
         Some(Outbox {
             status,
-            relays: live().count(),
+            relays: relays.iter().filter(|relay| relay.is_live()).count(),
             report: relay.report.clone(),
             age: relay.age,
             shared_with: self.shared_with(service, &relay.report).cloned(),
@@ -164,6 +154,51 @@ impl Outboxes {
     /// All that are known.
     pub fn iter(&self) -> impl Iterator<Item = (&ServiceName, Outbox)> {
         self.relays.keys().filter_map(|service| Some((service, self.get(service)?)))
+    }
+
+    /// What one of a service's `relays` says; `None` if its report no longer counts.
+    fn status(&self, relay: &AgedRelayReport, relays: &[AgedRelayReport]) -> Option<OutboxStatus> {
+        let report = &relay.report;
+        let is_long = |seconds: u32| u64::from(seconds) >= STUCK_AFTER.as_secs();
+        if relay.is_live() {
+            return Some(if is_long(report.failing_seconds) {
+                OutboxStatus::Failing
+            } else if self.shared_with(&relay.service, report).is_some() {
+                OutboxStatus::Shared
+            } else if is_long(report.oldest_seconds) {
+                OutboxStatus::Stuck
+            } else {
+                OutboxStatus::Working
+            });
+        }
+
+        let needs_same_table = report.table_id.is_some() && relay.age < LOST_TABLE_RETENTION;
+        let is_successor = |other: &AgedRelayReport| {
+            (other.is_live() || other.age < relay.age)
+                && (!needs_same_table || other.report.table_id == report.table_id)
+        };
+        // A node that has restarted since then may have had a later report.
+        if relay.age > self.complete_for || relays.iter().any(is_successor) {
+            return None;
+        }
+
+        Some(match report.stopped {
+            false => OutboxStatus::Silent,
+            true if report.refused_rows > 0 || is_long(report.oldest_seconds) => OutboxStatus::Stuck,
+            true => OutboxStatus::Stopped,
+        })
+    }
+}
+
+/// A service has the status with the highest rank.
+const fn rank(status: OutboxStatus) -> u8 {
+    match status {
+        OutboxStatus::Stopped => 0,
+        OutboxStatus::Working => 1,
+        OutboxStatus::Stuck => 2,
+        OutboxStatus::Shared => 3,
+        OutboxStatus::Failing => 4,
+        OutboxStatus::Silent => 5,
     }
 }
 
@@ -204,6 +239,23 @@ mod tests {
     #[test]
     fn a_report_that_arrives_after_the_stop_of_its_relay_does_not_count() {
         assert_eq!(status(&[running("a", 99), stopped("a", 100)]), Some(OutboxStatus::Stopped));
+    }
+
+    #[test]
+    fn the_relay_of_another_table_does_not_hide_a_silent_one() {
+        let mut other = running("b", 5);
+        other.report.table_id = Some("other".to_owned());
+
+        assert_eq!(status(&[running("a", 100), other.clone()]), Some(OutboxStatus::Silent));
+        assert_eq!(status(&[stopped("a", 100), other]), Some(OutboxStatus::Working));
+    }
+
+    #[test]
+    fn an_outbox_stays_stuck_when_its_relay_stops() {
+        let mut last = stopped("a", 100);
+        last.report.refused_rows = 1;
+
+        assert_eq!(status(&[last]), Some(OutboxStatus::Stuck));
     }
 
     #[test]

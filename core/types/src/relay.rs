@@ -18,6 +18,9 @@ pub struct RelayReportInput {
     /// The same for all relays of a table; 1 to 100 bytes. Left out until the relay has read the table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_id: Option<String>,
+    /// Tells the table's server from its copies, and may change with a restart; 1 to 100 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_id: Option<String>,
     /// The rows in the table. A relay counts up to 10,000.
     pub rows: u32,
     /// Those of them that the hub has refused.

@@ -134,3 +134,13 @@ def test_a_token_made_beside_the_settings_has_their_audience(provider: Provider,
     with configured(tmp_path, discovered(provider)) as (node,):
         assert status(node, make_token(*options)) == 401
         assert status(node, make_token(*options, folder=tmp_path)) == 200
+
+
+def test_the_command_line_sends_as_the_service_of_the_grant(provider: Provider, tmp_path: Path) -> None:
+    sender = grant(subject="worker", service="orders", scopes=["messages:send", "messages:read"])
+    message = ("--target", "mail", "--type", "t", "--content", "1", "--allow-unregistered")
+    token = provider.token("worker")
+
+    with configured(tmp_path, issuer(provider) + sender) as (node,):
+        command(node, "messages", "send", *message, token=token)
+        until("the message is listed", lambda: "orders" in command(node, "messages", "list", token=token))

@@ -71,6 +71,14 @@ impl Connection {
         }
     }
 
+    /// Runs a statement that returns ids. If a constraint refuses it, the round can go on.
+    pub(super) async fn try_write(&mut self, sql: String, parameter: &str) -> Result<Vec<(i64,)>, Error> {
+        match self {
+            Self::Postgres(session) => session.try_write(sql, parameter).await,
+            Self::Sqlite(file) => file.try_write(sql, parameter).await,
+        }
+    }
+
     pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>
     where
         T: for<'r> FromRow<'r, PgRow> + for<'r> FromRow<'r, SqliteRow> + Send + Unpin,

@@ -12,8 +12,9 @@ WITH commands AS (
     GROUP BY command
 )
 SELECT
+    concat_ws('/', hashtext(d.datname), d.oid, 'hub_outgoing'::regclass::oid) AS id,
     -- A copy of a server has the same identifier and the same oids, but not the same start.
-    concat_ws('/', extract(epoch FROM pg_postmaster_start_time()), d.oid, 'hub_outgoing'::regclass::oid) AS id,
+    extract(epoch FROM pg_postmaster_start_time())::text AS server_id,
     getdatabaseencoding()::text AS encoding,
     has_any_column_privilege('hub_outgoing', 'UPDATE') AND has_table_privilege('hub_outgoing', 'DELETE') AS has_privileges,
     NOT EXISTS (SELECT FROM commands WHERE NOT is_allowed) AS has_policies,

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 pub use charset::Charset;
 pub use database::Database;
+use sqlx::error::ErrorKind;
 pub use table::{BlockedRow, ReadLimit, RefusedRow, Row, RowChanges, RowId, Summary, Table};
 
 use crate::postgres::SetupError;
@@ -45,6 +46,9 @@ pub enum Error {
     /// A text has bytes that mean nothing in the database's encoding.
     #[error("hub_outgoing: {0}")]
     Untranslatable(String),
+    /// A constraint or a trigger has refused a statement.
+    #[error("hub_outgoing: {0}")]
+    Constraint(String),
     /// A statement failed.
     #[error("hub_outgoing: {0}")]
     Statement(String),
@@ -54,6 +58,8 @@ pub enum Error {
 const UNDEFINED_TABLE: &str = "42P01";
 /// PostgreSQL's `untranslatable_character`.
 const UNTRANSLATABLE_CHARACTER: &str = "22P05";
+/// PostgreSQL's `raise_exception` and `restrict_violation`, and `SQLITE_CONSTRAINT_TRIGGER`.
+const TRIGGER_REFUSALS: [&str; 3] = ["P0001", "23001", "1811"];
 
 impl From<sqlx::Error> for Error {
     fn from(error: sqlx::Error) -> Self {
@@ -65,6 +71,11 @@ impl From<sqlx::Error> for Error {
         }
         if refusal.code().as_deref() == Some(UNTRANSLATABLE_CHARACTER) {
             return Self::Untranslatable(refusal.message().to_owned());
+        }
+        if refusal.kind() != ErrorKind::Other
+            || refusal.code().is_some_and(|code| TRIGGER_REFUSALS.contains(&&*code))
+        {
+            return Self::Constraint(refusal.message().to_owned());
         }
         Self::Statement(refusal.message().to_owned())
     }

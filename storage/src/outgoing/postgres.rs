@@ -8,13 +8,13 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Executor as _, FromRow, PgConnection, Row as _};
 
 use super::connection::Flush;
-use super::{Charset, Error};
+use super::{Charset, Error, Summary};
 use crate::postgres::connector::Connector;
 use crate::postgres::setup::with_connection;
 
 /// The size of the table changes faster than its statistics, so only index scans are allowed. The idle timeout takes the lock from
-/// a relay that has frozen.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+/// a relay that has frozen. A deferred constraint would fail the commit, which names no row.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET CONSTRAINTS ALL IMMEDIATE; \
      SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_hashjoin = off; \
      SET LOCAL enable_mergejoin = off; SET LOCAL jit = off; SET LOCAL lock_timeout = '5s'; \
      SET LOCAL statement_timeout = '30s'; SET LOCAL idle_in_transaction_session_timeout = '1min'";
@@ -23,13 +23,6 @@ const LOCK: &str = "SELECT pg_try_advisory_xact_lock(hashtext('hub_outgoing'), '
 const LOCK_ROWS: &str = "SELECT id::bigint FROM hub_outgoing \
      WHERE id IN (SELECT value::bigint FROM jsonb_array_elements($1::jsonb)) FOR UPDATE SKIP LOCKED";
 const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'; COMMIT";
-
-/// What the catalogue says about the table.
-#[derive(Debug)]
-pub(super) struct TableInfo {
-    pub(super) id: String,
-    pub(super) may_hide_rows: bool,
-}
 
 pub(super) struct PostgresSession {
     connection: PgConnection,
@@ -50,8 +43,10 @@ impl PostgresSession {
         Ok(self.connection.fetch_one(AssertSqlSafe(format!("{BEGIN}; {LOCK}"))).await?.try_get(0)?)
     }
 
+    /// Returns a summary without its counts.
+    ///
     /// Refuses a role that could send a row but not delete it: once the hub has forgotten its key, it would arrive again.
-    pub(super) async fn inspect(&mut self) -> Result<TableInfo, Error> {
+    pub(super) async fn inspect(&mut self) -> Result<Summary, Error> {
         let row = self.connection.fetch_one(include_str!("inspect.sql")).await?;
         self.charset = Charset::of_encoding(row.try_get("encoding")?);
 
@@ -61,7 +56,12 @@ impl PostgresSession {
         if !row.try_get::<bool, _>("has_policies")? {
             return Err(Error::RowSecurity);
         }
-        Ok(TableInfo { id: row.try_get("id")?, may_hide_rows: row.try_get("may_hide_rows")? })
+        Ok(Summary {
+            table_id: row.try_get("id")?,
+            server_id: row.try_get("server_id")?,
+            may_hide_rows: row.try_get("may_hide_rows")?,
+            ..Summary::default()
+        })
     }
 
     /// With `synchronous_commit = off`, a commit is visible before it is durable. A later synchronous commit flushes it, but only
@@ -95,6 +95,16 @@ impl PostgresSession {
 
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
         self.execute("COMMIT").await
+    }
+
+    pub(super) async fn try_write(&mut self, sql: String, parameter: &str) -> Result<Vec<(i64,)>, Error> {
+        self.execute("SAVEPOINT write").await?;
+        let result = self.fetch(sql, Some(parameter)).await;
+
+        if matches!(result, Err(Error::Constraint(_))) {
+            self.execute("ROLLBACK TO SAVEPOINT write; RELEASE SAVEPOINT write").await?;
+        }
+        result
     }
 
     pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>

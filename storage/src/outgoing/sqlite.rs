@@ -108,10 +108,18 @@ impl SqliteFile {
     /// Commits what the connection has written.
     pub(super) async fn close(&mut self) -> Result<(), Error> {
         if let Some(mut connection) = self.connection.take() {
-            connection.execute("COMMIT").await?;
+            let committed = connection.execute("COMMIT").await;
             connection.close().await?;
+            committed?;
         }
         Ok(())
+    }
+
+    /// Commits at once, because only that checks a deferred constraint.
+    pub(super) async fn try_write(&mut self, sql: String, parameter: &str) -> Result<Vec<(i64,)>, Error> {
+        let result = self.fetch(sql, Some(parameter)).await;
+        let committed = self.close().await;
+        result.and_then(|ids| committed.map(|()| ids))
     }
 
     pub(super) async fn fetch<T>(&mut self, sql: String, parameter: Option<&str>) -> Result<Vec<T>, Error>

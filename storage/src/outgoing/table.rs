@@ -95,8 +95,10 @@ pub struct BlockedRow {
 /// What waits in the table.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// The same for all relays of the table, until its server restarts.
+    /// The same for all relays of the table.
     pub table_id: String,
+    /// Tells a PostgreSQL server from its copies, and changes with each restart.
+    pub server_id: Option<String>,
     /// All rows, up to 10,000.
     pub rows: u32,
     /// The refused ones, likewise.
@@ -124,11 +126,9 @@ impl Table {
     /// Checks that the relay can work with the table, and counts its rows. Call it before the first round.
     pub async fn summarize(&mut self) -> Result<Summary, Error> {
         self.connection.begin().await?;
-        let (table_id, may_hide_rows) = match &mut self.connection {
-            Connection::Postgres(session) => {
-                session.inspect().await.map(|info| (info.id, info.may_hide_rows))?
-            }
-            Connection::Sqlite(file) => (file.inspect().await?, false),
+        let table = match &mut self.connection {
+            Connection::Postgres(session) => session.inspect().await?,
+            Connection::Sqlite(file) => Summary { table_id: file.inspect().await?, ..Summary::default() },
         };
 
         let count = |selection: &str| {
@@ -148,12 +148,11 @@ impl Table {
 
         let (first_id, age, rows, refused_rows) = first.unwrap_or_default();
         Ok(Summary {
-            table_id,
             rows: rows.unsigned_abs(),
             refused_rows: refused_rows.unsigned_abs(),
             first_id,
             oldest_seconds: age.unwrap_or_default().max(0.0),
-            may_hide_rows,
+            ..table
         })
     }
 
@@ -254,23 +253,13 @@ impl Table {
         self.connection.end_reads().await
     }
 
-    /// Writes all changes or none, and releases the lock. Returns the ids of the deleted rows. It leaves out a row that somebody has
+    /// Deletes the rows that have ended, marks all others or none, and releases the lock. Returns the ids of the deleted rows. It leaves out a row that somebody has
     /// locked, because all others would wait for that.
     pub async fn end_round(&mut self, changes: &mut RowChanges) -> Result<HashSet<i64>, Error> {
-        self.skip_locked_rows(changes).await?;
-
-        let Dialect { items, backoff_end, key_hex, skip_locked, .. } = self.connection.dialect();
+        let Dialect { items, backoff_end, key_hex, .. } = self.connection.dialect();
         let is_item = format!("o.id = CAST(value ->> 'id' AS BIGINT) AND {key_hex} = value ->> 'key_hex'");
-
-        let mut deleted: Vec<(i64,)> = Vec::new();
-        let ended: Vec<_> = changes.accepted.iter().chain(&changes.expired).collect();
-        if !ended.is_empty() {
-            let sql = format!(
-                "DELETE FROM hub_outgoing WHERE id IN (SELECT o.id FROM {items} CROSS JOIN hub_outgoing o WHERE {is_item} {skip_locked}) \
-                 RETURNING CAST(id AS BIGINT)"
-            );
-            deleted = self.connection.fetch(sql, Some(&json!(ended).to_string())).await?;
-        }
+        let deleted = self.delete_ended(changes, &is_item).await?;
+        self.skip_locked_rows(changes).await?;
 
         if !changes.refused.is_empty() {
             // A broken correction may have no key, but must not let the later rows pass.
@@ -292,7 +281,38 @@ impl Table {
         }
 
         self.connection.commit().await?;
-        Ok(deleted.into_iter().map(|(id,)| id).collect())
+        Ok(deleted)
+    }
+
+    /// One row that a foreign key or a trigger keeps fails the whole statement. Halving finds it, and it becomes a refused row
+    /// without a retry, so that no relay sends it again.
+    async fn delete_ended(&mut self, changes: &mut RowChanges, is_item: &str) -> Result<HashSet<i64>, Error> {
+        let Dialect { items, skip_locked, .. } = self.connection.dialect();
+        let sql = format!(
+            "DELETE FROM hub_outgoing WHERE id IN (SELECT o.id FROM {items} CROSS JOIN hub_outgoing o WHERE {is_item} {skip_locked}) \
+             RETURNING CAST(id AS BIGINT)"
+        );
+        let ended: Vec<_> = changes.accepted.iter().chain(&changes.expired).collect();
+
+        let mut deleted = HashSet::new();
+        let mut parts = vec![ended.as_slice()];
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            match (self.connection.try_write(sql.clone(), &json!(part).to_string()).await, part) {
+                (Err(Error::Constraint(cause)), &[row]) => {
+                    let fate = if changes.expired.contains(row) { "has expired" } else { "is sent" };
+                    changes.refused.push(RefusedRow {
+                        row: row.clone(),
+                        blocked_key: None,
+                        reason: format!("the row {fate}, but cannot be deleted: {cause}"),
+                        attempts: 1,
+                        backoff_seconds: None,
+                    });
+                }
+                (Err(Error::Constraint(_)), _) => parts.extend(part.chunks(part.len().div_ceil(2))),
+                (result, _) => deleted.extend(result?.into_iter().map(|(id,)| id)),
+            }
+        }
+        Ok(deleted)
     }
 
     /// Takes the rows that somebody has locked out of the refused and blocked ones. The later rows of their keys stay as they are,

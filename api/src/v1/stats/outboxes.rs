@@ -75,6 +75,9 @@ fn explain(service: &ServiceName, outbox: &Outbox) -> String {
         OutboxStatus::Stopped => {
             format!("the last relay of {service} was stopped, so new rows of its outbox wait")
         }
+        OutboxStatus::Silent if outbox.relays > 0 => {
+            format!("one of the outbox tables of {service} has lost its relay: start that again")
+        }
         OutboxStatus::Silent => format!(
             "no relay of {service} reports any more, so its outbox is not sent: start the relay again, or see in its log whether \
              it reaches the hub with a valid token"
@@ -87,6 +90,9 @@ fn explain(service: &ServiceName, outbox: &Outbox) -> String {
              of its own",
             outbox.shared_with.as_ref().map_or("another service", ServiceName::as_str)
         ),
+        OutboxStatus::Stuck if outbox.report.stopped => {
+            format!("the relay of {service} was stopped while rows of its outbox were stuck: start it again")
+        }
         OutboxStatus::Stuck if outbox.report.refused_rows > 0 => format!(
             "the outbox of {service} has refused rows: read last_error in its table hub_outgoing, then remove the cause, or correct \
              or delete the rows"
@@ -131,7 +137,11 @@ pub(super) async fn report(
 
 /// Returns the service that the report is about.
 fn check(report: &RelayReportInput, caller: &Caller) -> Result<ServiceName, FieldError> {
-    for (pointer, id) in [("/relay_id", Some(&report.relay_id)), ("/table_id", report.table_id.as_ref())] {
+    for (pointer, id) in [
+        ("/relay_id", Some(&report.relay_id)),
+        ("/table_id", report.table_id.as_ref()),
+        ("/server_id", report.server_id.as_ref()),
+    ] {
         if id.is_some_and(|id| !(1..=MAX_ID_BYTES).contains(&id.len())) {
             return Err(FieldError::invalid(pointer, format!("must have 1 to {MAX_ID_BYTES} bytes")));
         }
