@@ -5,6 +5,7 @@ use std::time::Duration;
 use hub_core::limit::Rates;
 use hub_core::message::Limits;
 use hub_core::port::BacklogLimits;
+use hub_core::time::Timestamp;
 
 /// Limits, timeouts and access without a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub struct Options {
     pub delivery_slots: u32,
     /// How long the store keeps messages in a final state; default 7 days.
     pub retention: Duration,
+    /// An earlier, shorter retention may have deleted the messages that had finished at this time.
+    pub deleted_until: Timestamp,
     /// Time for one request's work, once its body has arrived; default 10 s.
     pub deadline: Duration,
     /// Time for operations that wait for something to happen (drain, transfer, test message); default 60 s.
@@ -78,6 +81,7 @@ impl Default for Options {
             default_max_concurrency: None,
             delivery_slots: 1_024,
             retention: Duration::from_secs(7 * 24 * 3600),
+            deleted_until: Timestamp::EPOCH,
             max_age: Duration::from_secs(7 * 24 * 3600),
             deadline: Duration::from_secs(10),
             long_deadline: Duration::from_secs(60),

@@ -31,6 +31,7 @@ const IDENTITY_FILE: &str = "identity.json";
 const ENDPOINTS_FILE: &str = "endpoints.json";
 /// Begins the name of each file with the last keys of an identity provider.
 pub(crate) const KEY_SET_PREFIX: &str = "jwks-";
+pub(crate) const RETENTION_FILE: &str = "retention.json";
 const LOCK_FILE: &str = "lock";
 /// The permission bits of other users.
 const OTHERS_MODE_MASK: u32 = 0o077;
@@ -379,6 +380,7 @@ fn is_hub_entry(name: &str) -> bool {
         checksum::FILE,
         ENDPOINTS_FILE,
         LOCK_FILE,
+        RETENTION_FILE,
         database::FILE,
         promise::FILE,
         successor::FILE,

@@ -11,6 +11,8 @@ use hub_core::port::{
     AuditLog, Backups, BreakerPeers, BreakerView, ClusterControl, ConsumerQueue, MessageStore, NodeStats,
     Replicator, SharedCache, TransactionNotifier, TransactionStore,
 };
+use hub_core::reloadable::Reloadable;
+use hub_core::time::Timestamp;
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind};
 use hub_node_workers::targets::TargetPolicy;
 use tokio::net::TcpListener;
@@ -69,6 +71,8 @@ pub(crate) struct Parts {
     pub backups: Arc<dyn Backups>,
     /// Which URLs may be registered.
     pub targets: TargetPolicy,
+    /// It has subscribed to the settings earlier, so it is up to date when the options change.
+    pub deleted_until: Reloadable<Timestamp>,
 }
 
 /// Starts the server. Returns the handle that sends clients elsewhere before the node ends.
@@ -107,7 +111,9 @@ pub(crate) fn start(
         access: context.verifier.clone().map_or_else(Access::open, Access::Tokens),
         tracer: context.tracer.clone(),
         registry: context.registry.clone(),
-        options: context.settings.select(options),
+        options: context
+            .settings
+            .select(move |config| Options { deleted_until: *parts.deleted_until.get(), ..options(config) }),
     })
     .map_err(metrics_error)?;
     let leaving = hub.shutdown();

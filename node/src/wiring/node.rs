@@ -44,6 +44,7 @@ use crate::data_folder::{DataFolder, Endpoints};
 use crate::database::{Database, url_of};
 use crate::error::CodedError;
 use crate::groups::Groups;
+use crate::history::follow_retention;
 use crate::identity::Identity;
 use crate::recover::first_start;
 use crate::settings::Settings;
@@ -179,6 +180,7 @@ impl Node {
             breaker_peers: Arc::new(BreakerRpc::new(&transport)),
             node_stats: Arc::new(share_stats(&context, &transport, folder.path())),
             targets,
+            deleted_until: follow_retention(&context, folder.path()),
         };
         // The API takes over the listener once the startup server has sent its last response.
         startup.close();

@@ -113,6 +113,7 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
 pub(crate) fn exceeded_history(hub: &Hub, wanted: Timestamp) -> Option<Timestamp> {
     // The oldest message does not show it: nothing may have been sent before, or all may be deleted.
     let trimmed_until = hub.cluster.status().store.map_or(Timestamp::EPOCH, |store| store.trimmed_until);
-    let since = trimmed_until.max(hub.clock.now().minus(hub.options.get().retention));
+    let options = hub.options.get();
+    let since = trimmed_until.max(options.deleted_until).max(hub.clock.now().minus(options.retention));
     (wanted < since).then_some(since)
 }
