@@ -13,12 +13,13 @@ use hub_tls::certificate_hint;
 use parking_lot::Mutex;
 use secrecy::ExposeSecret as _;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
-use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Row as _};
 use uuid::Uuid;
 
 use super::database_url::{DatabaseUrl, SessionTarget};
 use super::pool::CONNECT_TIMEOUT;
 use super::server_state::{ServerState, WrongServer};
+use super::session::{Isolation, Purpose, ServerId, begin_with_settings};
 use super::setup::{ADVANCE_SEQUENCES, SetupError};
 use super::timeline::Timeline;
 use crate::ServerUrl;
@@ -122,25 +123,38 @@ impl Connector {
         connected
     }
 
-    /// Fails unless the connection leads to a server with this marker.
-    pub(super) async fn verify(&self, connection: &mut PgConnection, marker: Marker) -> sqlx::Result<()> {
+    /// Fails unless the connection leads to a server with this marker. Returns that server.
+    pub(super) async fn verify(
+        &self,
+        connection: &mut PgConnection,
+        marker: Marker,
+    ) -> sqlx::Result<ServerId> {
+        // Outside a transaction, a pooler could send each statement to another server.
+        let begin = begin_with_settings(Isolation::ReadCommitted, Purpose::Work);
+        let mut transaction = connection.begin_with(AssertSqlSafe(begin)).await?;
+
         let current = self.state.lock().current.clone();
-        let server = ServerState::read(connection, Some(marker), current.as_ref()).await?;
+        let server = ServerState::read(&mut transaction, Some(marker), current.as_ref()).await?;
         match server.check(marker, current.as_ref()) {
             Ok(()) => {}
-            Err(WrongServer::Behind) if self.accepts_loss => return Ok(()),
-            Err(WrongServer::FormerPrimary(id)) if self.accepts_loss && self.accepted == Some(id) => {
-                return Ok(());
-            }
+            Err(WrongServer::Behind) if self.accepts_loss => {}
+            Err(WrongServer::FormerPrimary(id)) if self.accepts_loss && self.accepted == Some(id) => {}
             Err(wrong) => return Err(sqlx::Error::InvalidArgument(wrong.to_string())),
         }
 
         // The database may have moved while this node was running.
-        if !server.is_standby && current.is_none_or(|current| current.started_at != server.started_at) {
-            connection.execute(ADVANCE_SEQUENCES).await?;
+        let id = server.id;
+        let has_moved =
+            server.has_marker && !server.is_standby && current.is_none_or(|current| current.id != id);
+        if has_moved {
+            transaction.execute(ADVANCE_SEQUENCES).await?;
+        }
+        transaction.commit().await?;
+
+        if has_moved {
             self.state.lock().current = Some(server);
         }
-        Ok(())
+        Ok(id)
     }
 
     async fn connect_once(&self) -> sqlx::Result<PgConnection> {

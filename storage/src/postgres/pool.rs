@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::connector::Connector;
 use super::error::{NEEDS_PREPARED_STATEMENTS, PgError, execute_command, with_deadline};
 use super::metrics::ConnectionMetrics;
-use super::session::{self, Isolation, Purpose, SessionKind, StatementHost};
+use super::session::{self, Isolation, Purpose, ServerId, SessionKind, StatementHost};
 use super::setup::{self, SetupError};
 
 /// Logins at a time. Each takes a new process of the server, and a busy server would end none of many before [`CONNECT_TIMEOUT`]
@@ -138,6 +138,14 @@ enum Checkout {
     Login(LoginPermit),
 }
 
+/// When a connection was last found to lead to a server with the cluster's marker.
+#[derive(Clone, Copy)]
+struct Verification {
+    server: ServerId,
+    marker: Marker,
+    at: Instant,
+}
+
 /// A connection.
 pub(super) struct PooledConnection {
     pub(super) connection: PgConnection,
@@ -145,8 +153,7 @@ pub(super) struct PooledConnection {
     /// `None` if its session is dedicated.
     statement_host: Option<StatementHost>,
     purpose: Purpose,
-    /// The marker that its server was last found to have, and when.
-    verified: Option<(Marker, Instant)>,
+    verified: Option<Verification>,
     created_at: Instant,
     last_used: Instant,
     _count_guard: CountGuard,
@@ -183,13 +190,17 @@ impl PooledConnection {
         };
 
         // A connection that is closed within a transaction makes the pooler close that session, too, with the stray statements.
-        let found =
-            with_deadline(during, deadline, StatementHost::begin(&mut self.connection, &begin)).await?;
-        if found == expected {
-            Ok(self)
-        } else {
-            Err(PgError::Unreachable(NEEDS_PREPARED_STATEMENTS.to_owned()))
+        let (host, server) =
+            with_deadline(during, deadline, session::begin_shared(&mut self.connection, &begin)).await?;
+        if host != expected {
+            return Err(PgError::Unreachable(NEEDS_PREPARED_STATEMENTS.to_owned()));
         }
+
+        // A pooler can have sessions with an old primary and the new one at once.
+        if self.verified.is_some_and(|verified| verified.server != server) {
+            return Err(PgError::Unreachable("the pooler has switched to another server".to_owned()));
+        }
+        Ok(self)
     }
 }
 
@@ -309,16 +320,16 @@ impl Pool {
     ) -> Result<PooledConnection, PgError> {
         let Some(marker) = self.connector.marker() else { return Ok(pooled) };
         let now = self.now();
-        let is_verified = pooled.verified.is_some_and(|(found, at)| {
-            // Behind a pooler, the server can change while the marker stays the same.
-            let is_unchanged = found == marker && pooled.statement_host.is_none();
-            is_unchanged || (found.writer == marker.writer && now < at + VERIFY_INTERVAL)
+        let is_verified = pooled.verified.is_some_and(|last| {
+            // A pooler may lead to a standby, which needs the marker only once it is promoted.
+            let is_unchanged = last.marker == marker && pooled.statement_host.is_none();
+            is_unchanged || (last.marker.writer == marker.writer && now < last.at + VERIFY_INTERVAL)
         });
 
         if !is_verified {
             let verifying = Box::pin(self.connector.verify(&mut pooled.connection, marker));
-            with_deadline("looking for the newest marker", deadline, verifying).await?;
-            pooled.verified = Some((marker, now));
+            let server = with_deadline("looking for the newest marker", deadline, verifying).await?;
+            pooled.verified = Some(Verification { server, marker, at: now });
         }
         Ok(pooled)
     }
@@ -387,22 +398,24 @@ impl Pool {
                     None
                 }
             };
+            let mut verified = None;
             if let Some(marker) = marker {
-                Box::pin(self.connector.verify(&mut connection, marker)).await?;
+                let server = Box::pin(self.connector.verify(&mut connection, marker)).await?;
+                verified = Some(Verification { server, marker, at: self.now() });
             }
             let half = setup::has_unfinished_copy(&mut connection).await?;
-            Ok((connection, statement_host, half))
+            Ok((connection, statement_host, verified, half))
         });
         let made = match made.await {
             // Checked here, too, because the hub may have started while the database was unreachable.
-            Ok((_, _, true)) => Err(PgError::Unreachable(SetupError::UnfinishedCopy.to_string())),
-            Ok((connection, statement_host, false)) => Ok((connection, statement_host)),
+            Ok((.., true)) => Err(PgError::Unreachable(SetupError::UnfinishedCopy.to_string())),
+            Ok((connection, statement_host, verified, false)) => Ok((connection, statement_host, verified)),
             Err(error) => Err(error),
         };
         let now = self.now();
         let mut state = self.state.lock();
         match made {
-            Ok((connection, statement_host)) => {
+            Ok((connection, statement_host, verified)) => {
                 state.connect_failure = None;
                 let count_guard = CountGuard::new(&self.counts);
                 Ok(Some(PooledConnection {
@@ -410,7 +423,7 @@ impl Pool {
                     in_transaction: false,
                     statement_host,
                     purpose: Purpose::Work,
-                    verified: marker.map(|marker| (marker, now)),
+                    verified,
                     created_at: now,
                     last_used: now,
                     _count_guard: count_guard,

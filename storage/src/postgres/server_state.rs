@@ -2,12 +2,13 @@
 
 use hub_core::control::Marker;
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Row as _, SqlSafeStr};
 use uuid::Uuid;
 
+use super::session::{SERVER_ID, ServerId};
 use super::timeline::Timeline;
 
-const SERVER: &str = "SELECT pg_postmaster_start_time()::text AS started_at, pg_is_in_recovery() AS is_standby, \
+const SERVER_COLUMNS: &str = "pg_is_in_recovery() AS is_standby, \
      to_regclass('markers') IS NOT NULL AND to_regclass('database_id') IS NOT NULL AS has_tables";
 
 /// The name of a WAL file begins with the timeline. The control file shows a promotion only after the next checkpoint.
@@ -17,8 +18,7 @@ const TIMELINE: &str = "SELECT system_identifier, ('x' || left(pg_walfile_name(p
 /// What a server says about its copy of the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServerState {
-    /// Differs between servers, and after a restart.
-    pub(super) started_at: String,
+    pub(super) id: ServerId,
     pub(super) is_standby: bool,
     /// Whether it has the marker that was asked for, if any was.
     pub(super) has_marker: bool,
@@ -53,18 +53,23 @@ impl ServerState {
         marker: Option<Marker>,
         known: Option<&Self>,
     ) -> sqlx::Result<Self> {
-        let server = connection.fetch_one(SERVER).await?;
+        let server =
+            connection.fetch_one(AssertSqlSafe(format!("SELECT {SERVER_ID}, {SERVER_COLUMNS}"))).await?;
         let mut state = Self {
-            started_at: server.try_get("started_at")?,
+            id: ServerId(server.try_get("server_id")?),
             is_standby: server.try_get("is_standby")?,
             has_marker: marker.is_none(),
             ..Self::default()
         };
 
         if server.try_get("has_tables")? {
-            let row = connection.fetch_one(AssertSqlSafe(select_markers(marker))).await;
+            let select = AssertSqlSafe(select_markers(marker));
             // Without a marker to check, the user may be one that cannot read the hub's tables, such as a relay's.
-            let row = if marker.is_some() { Some(row?) } else { unless_refused(row)? };
+            let row = if marker.is_some() {
+                Some(connection.fetch_one(select).await?)
+            } else {
+                fetch_unless_refused(connection, select).await?
+            };
             if let Some(row) = row {
                 state.database = row.try_get("id")?;
                 state.marked_at = row.try_get("marked_at")?;
@@ -72,10 +77,10 @@ impl ServerState {
             }
         }
 
-        if let Some(known) = known.filter(|known| known.started_at == state.started_at) {
+        if let Some(known) = known.filter(|known| known.id == state.id) {
             state.timeline = known.timeline;
         } else if !state.is_standby
-            && let Some(row) = unless_refused(connection.fetch_one(TIMELINE).await)?
+            && let Some(row) = fetch_unless_refused(connection, TIMELINE).await?
         {
             state.timeline = Some(Timeline::new(row.try_get(0)?, row.try_get(1)?));
         }
@@ -120,7 +125,15 @@ fn select_markers(marker: Option<Marker>) -> String {
 }
 
 /// For facts that a server may withhold. Some hosted ones do not show their write-ahead log.
-fn unless_refused(row: sqlx::Result<PgRow>) -> sqlx::Result<Option<PgRow>> {
+async fn fetch_unless_refused(
+    connection: &mut PgConnection,
+    select: impl SqlSafeStr,
+) -> sqlx::Result<Option<PgRow>> {
+    // Within the caller's transaction this is a savepoint, so that a refusal does not abort it.
+    let mut transaction = connection.begin().await?;
+    let row = transaction.fetch_one(select.into_sql_str()).await;
+    transaction.rollback().await?;
+
     match row {
         Err(sqlx::Error::Database(refusal)) => {
             tracing::debug!(%refusal, "the server does not say how current it is");

@@ -34,6 +34,10 @@ const IS_DEDICATED: &str = "SELECT count(*) = 3 AND current_setting('application
 const STATEMENT_HOST: &str = "CASE WHEN EXISTS (SELECT FROM pg_prepared_statements WHERE starts_with(name, 'sqlx_s_')) \
      THEN pg_backend_pid() END AS statement_host";
 
+/// The column that holds a [`ServerId`].
+pub(super) const SERVER_ID: &str =
+    "(extract(epoch FROM pg_postmaster_start_time()) * 1e6)::int8 AS server_id";
+
 /// Whose server session a connection leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionKind {
@@ -64,12 +68,21 @@ impl StatementHost {
         let select = AssertSqlSafe(format!("SELECT {STATEMENT_HOST}"));
         sqlx::query_scalar(select).fetch_one(connection).await.map(Self)
     }
+}
 
-    /// Runs the statements of [`begin_with_settings`], and asks in the same round trip.
-    pub(super) async fn begin(connection: &mut PgConnection, begin: &str) -> sqlx::Result<Self> {
-        let rows = connection.fetch_all(AssertSqlSafe(format!("{begin}; SELECT {STATEMENT_HOST}"))).await?;
-        rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get("statement_host").map(Self)
-    }
+/// A server's start time, in microseconds. It differs between servers, and after a restart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ServerId(pub(super) i64);
+
+/// Runs the statements of [`begin_with_settings`], and asks in the same round trip where a pooler has put the transaction.
+pub(super) async fn begin_shared(
+    connection: &mut PgConnection,
+    begin: &str,
+) -> sqlx::Result<(StatementHost, ServerId)> {
+    let rows =
+        connection.fetch_all(AssertSqlSafe(format!("{begin}; SELECT {STATEMENT_HOST}, {SERVER_ID}"))).await?;
+    let row = rows.last().ok_or(sqlx::Error::RowNotFound)?;
+    Ok((StatementHost(row.try_get("statement_host")?), ServerId(row.try_get("server_id")?)))
 }
 
 /// What a connection is used for. It keeps its purpose if it can, because the server plans a statement once for each connection,

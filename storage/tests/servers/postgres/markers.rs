@@ -159,3 +159,41 @@ async fn a_standby_is_not_believed_that_a_marker_or_a_message_is_missing() {
     assert!(message.to_string().contains("standby"), "{message}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_message_is_stored_in_an_old_primary_that_a_pooler_switches_to() {
+    let server = Server::launch(Kind::PostgresHa).await.unwrap();
+    prepare(secrecy::SecretString::from(server.url()), deadline()).await.unwrap();
+    for step in ["stop-standby", "fail-over", "start-old-primary"] {
+        server.exec(&["ha", step]).await.unwrap();
+    }
+
+    let control = Arc::new(ExpectsMarker { known: Mutex::default(), newest: marker(1, 1) });
+    let node = Node::start_with_ports(
+        |ports| ports.control = Some(control.clone()),
+        &server.url(),
+        1,
+        Arc::new(RealClock),
+        |_| {},
+    );
+    wait_until("the new primary has the marker", || async {
+        node.store.write_marker(None, marker(1, 1), deadline()).await.is_ok()
+    })
+    .await;
+    *control.known.lock() = Some(marker(1, 1));
+    node.accept(node.message("target")).await.unwrap();
+
+    let send_until_refused = async { while node.accept(node.message("target")).await.is_ok() {} };
+    let switch = async { server.exec(&["ha", "use-old-primary"]).await.unwrap() };
+    tokio::join!(send_until_refused, switch);
+
+    assert_eq!(server.sql("SELECT count(*) FROM markers").await.unwrap(), "0", "this is the old primary");
+    assert_eq!(server.sql("SELECT count(*) FROM messages").await.unwrap(), "0");
+
+    server.exec(&["ha", "use-standby"]).await.unwrap();
+    wait_until("the new primary is used again", || async {
+        node.accept(node.message("target")).await.is_ok()
+    })
+    .await;
+    node.stop().await;
+}
