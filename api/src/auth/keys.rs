@@ -1,5 +1,7 @@
 //! The keys that tokens are verified with. Each key has one algorithm; the token's own claim about it decides nothing.
 
+use std::collections::BTreeSet;
+
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde::Deserialize;
@@ -69,6 +71,7 @@ impl VerificationKey {
 #[derive(Default)]
 pub struct KeySet {
     keys: Vec<VerificationKey>,
+    former_kids: BTreeSet<String>,
     lacks_provider: bool,
     refresher: Option<KeyRefresher>,
 }
@@ -147,6 +150,22 @@ impl KeySet {
     #[must_use]
     pub fn refreshed_by(self, refresher: KeyRefresher) -> Self {
         Self { refresher: Some(refresher), ..self }
+    }
+
+    /// The ids of its keys.
+    pub fn kids(&self) -> impl Iterator<Item = &str> {
+        self.keys.iter().filter_map(|key| key.kid.as_deref())
+    }
+
+    /// Sets the ids that earlier versions of this set had. A token that names one of them has no new key of the provider.
+    #[must_use]
+    pub fn with_former_kids(self, former_kids: BTreeSet<String>) -> Self {
+        Self { former_kids, ..self }
+    }
+
+    pub(super) fn had_key_of(&self, token: &str) -> bool {
+        let kid = jsonwebtoken::decode_header(token).ok().and_then(|header| header.kid);
+        kid.is_some_and(|kid| self.former_kids.contains(&kid))
     }
 
     pub(super) const fn refresher(&self) -> Option<&KeyRefresher> {

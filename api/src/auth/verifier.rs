@@ -95,11 +95,12 @@ impl Verifier {
         }
 
         let trust = self.current();
-        let Some(refresher) = trust.provider_keys(token).and_then(KeySet::refresher) else { return result };
+        let Some(keys) = trust.provider_keys(token) else { return result };
+        let Some(refresher) = keys.refresher() else { return result };
         let is_fresh = refresher.refresh().await;
 
         match self.verify(token, now) {
-            Err(TokenError::NoKey) if !is_fresh => Err(TokenError::NoProviderKeys),
+            Err(TokenError::NoKey) if !is_fresh && !keys.had_key_of(token) => Err(TokenError::NoProviderKeys),
             result => result,
         }
     }

@@ -1,6 +1,7 @@
 //! One set of keys that verify tokens: the cluster's secrets, a key set (JWKS) in a file, and one from an identity provider.
 //! It is read again when it may have changed. The provider's part is saved, so that a restart does not need the provider.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -108,7 +109,13 @@ impl KeySource {
     /// Gives the keys to `install` now, and whenever it has read them again. Runs until it is dropped.
     pub(super) async fn watch(mut self, install: impl Fn(KeySet)) {
         let (refresher, mut requests) = KeyRefresher::channel();
-        let install = |keys: KeySet| install(keys.refreshed_by(refresher.clone()));
+        let mut kids = BTreeSet::new();
+        let mut install = |keys: KeySet| {
+            let keys = keys.with_former_kids(kids.clone()).refreshed_by(refresher.clone());
+            kids.extend(keys.kids().map(str::to_owned));
+            install(keys);
+        };
+
         let mut waiting = Vec::new();
         let mut seen = None;
         let mut polls = 0;
@@ -126,7 +133,7 @@ impl KeySource {
             if self.is_current != Some(true) || !waiting.is_empty() || polls >= POLLS_PER_REFRESH {
                 polls = 0;
                 let asked = std::mem::take(&mut waiting);
-                self.refresh(&install, asked).await;
+                self.refresh(&mut install, asked).await;
                 sleep(MIN_REFRESH_INTERVAL).await;
             }
 
@@ -136,7 +143,7 @@ impl KeySource {
         }
     }
 
-    async fn refresh(&mut self, install: impl Fn(KeySet), waiting: Vec<RefreshRequest>) {
+    async fn refresh(&mut self, install: impl FnOnce(KeySet), waiting: Vec<RefreshRequest>) {
         let had_failed = self.is_current == Some(false);
         match self.fetch().await {
             Ok(keys) => {
