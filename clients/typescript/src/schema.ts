@@ -2926,6 +2926,8 @@ export interface components {
        * @description The rows in the table. A relay counts up to 10,000.
        */
       rows: number;
+      /** @description Tells the table's server from its copies, and may change with a restart; 1 to 100 bytes. */
+      server_id?: string | null;
       /** @description The sender of the rows; by default the service of the token. */
       service?: string | null;
       /** @description Whether it was told to stop, and sends no further report. */
@@ -3076,7 +3078,10 @@ export interface components {
      *     }
      */
     RevocationInput: {
-      /** @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. */
+      /**
+       * @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. For a
+       *     named issuer, write `ISSUER#SUB`.
+       */
       subject?: string | null;
       /** @description The `jti` of one token. */
       token_id?: string | null;

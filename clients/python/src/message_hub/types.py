@@ -739,6 +739,7 @@ class RelayReportInput(TypedDict):
     refused_rows: int
     relay_id: str
     rows: int
+    server_id: NotRequired[str | None]
     service: NotRequired[str | None]
     stopped: bool
     table_id: NotRequired[str | None]
