@@ -50,7 +50,7 @@ struct ErasureView {
     resends_searched_to: Option<Timestamp>,
 }
 
-/// A message that is open, or a dead letter.
+/// A message that is open or a dead letter, or a resend that has led to one.
 #[derive(Debug, Serialize, ToSchema)]
 struct SkippedMessageView {
     /// Its id.

@@ -259,7 +259,7 @@ async fn a_filter_that_an_erasure_cannot_keep_is_refused_with_its_field() {
 }
 
 #[tokio::test]
-async fn an_erasure_takes_the_resends_of_a_message_and_names_those_that_are_open() {
+async fn an_erasure_takes_the_resends_of_a_message_and_a_repeat_takes_those_that_were_open() {
     let harness = Harness::with_all_modes(|_| {}).await;
     let send = async |resent_from: &Value, status: Status| {
         let fields = json!({"target_service": "stock", "metadata": {"resent_from": resent_from}});
@@ -270,11 +270,18 @@ async fn an_erasure_takes_the_resends_of_a_message_and_names_those_that_are_open
     };
     let original = send(&json!(""), Status::Delivered).await;
     let resent = send(&original, Status::Delivered).await;
-    let open = send(&original, Status::Pending).await;
+    let between = send(&original, Status::Delivered).await;
+    let open = send(&between, Status::Pending).await;
     send(&json!("another"), Status::Delivered).await;
 
     let path = format!("/api/v1/messages/{}/content", original.as_str().unwrap());
     let report = harness.call(Call::delete(&path).admin()).await.expect(200).json();
 
-    assert_eq!(report, json!({"erased": [original, resent], "skipped": [{"id": open, "status": "pending"}]}));
+    let skipped = json!([{"id": open, "status": "pending"}, {"id": between, "status": "delivered"}]);
+    assert_eq!(report, json!({"erased": [original, resent], "skipped": skipped}));
+
+    harness.fakes.store.records.lock().values_mut().for_each(|record| record.status = Status::Delivered);
+    let repeat = harness.call(Call::delete(&path).admin()).await.expect(200).json();
+
+    assert!(repeat["erased"].as_array().unwrap().ends_with(&[between, open]), "{repeat}");
 }

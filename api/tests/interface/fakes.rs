@@ -11,7 +11,8 @@ use hub_core::codec::{Command as _, Decoded};
 use hub_core::control::{ArchiveRow, Command, Formats, Machine, Reply, State};
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{
-    Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record, Status,
+    Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, ListOrder, NewMessage, Page, Record,
+    Status,
 };
 use hub_core::port::{
     AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BreakerPeers, BreakerView,
@@ -240,8 +241,12 @@ impl MessageStore for FakeStore {
                 && filter.correlation_id.as_deref().is_none_or(|id| has_correlation_id(record, id))
         };
 
-        let mut unread =
-            records.values().rev().filter(|record| after.is_none_or(|at| record.message.id < at.0));
+        let unread: Vec<&Record> = if filter.order == ListOrder::OldestFirst {
+            records.values().filter(|record| after.is_none_or(|at| record.message.id > at.0)).collect()
+        } else {
+            records.values().rev().filter(|record| after.is_none_or(|at| record.message.id < at.0)).collect()
+        };
+        let mut unread = unread.into_iter();
         let scanned: Vec<&Record> =
             unread.by_ref().take(self.scan_limit.lock().unwrap_or(usize::MAX)).collect();
         let stopped_at = scanned.last().copied().filter(|_| unread.next().is_some());

@@ -92,6 +92,7 @@ pub(crate) async fn erase_one(
     for SkippedMessage { id, status } in &skipped {
         let cure = match status {
             Status::DeadLetter => "Replay or discard it, and repeat this command",
+            _ if status.is_final() => "Repeat this command once its resends have ended",
             _ => "Repeat this command once it has ended",
         };
         output::note(&format!("left out: {id} is {}. {cure}", status.as_str()));

@@ -3862,7 +3862,7 @@ export interface components {
      * @enum {string}
      */
     SkipReason: "overlap" | "missed" | "denied";
-    /** @description A message that is open, or a dead letter. */
+    /** @description A message that is open or a dead letter, or a resend that has led to one. */
     SkippedMessageView: {
       /**
        * Format: uuid

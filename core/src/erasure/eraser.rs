@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
-use super::resends::add_resends;
+use super::resends::find_resends;
 use crate::control::{ArchiveRow, Command, Reply, SagaCommand};
 use crate::id::{MessageId, RequestId, SagaId};
 use crate::message::{Filter, Record, Status};
@@ -25,7 +25,7 @@ pub struct ErasureReport {
     pub messages: Vec<MessageId>,
     /// The same for a saga.
     pub saga: Option<SagaId>,
-    /// The messages that keep their content, because they have not ended.
+    /// The messages that keep their content, because they or their resends have not ended.
     pub skipped: Vec<(MessageId, Status)>,
     /// Set if resends from after this time may keep their content.
     pub resends_searched_to: Option<Timestamp>,
@@ -61,8 +61,12 @@ impl Eraser<'_> {
 
         let mut messages = vec![record.message.id];
         messages.extend(self.copies(record).await?);
-        let resends_searched_to = add_resends(self.store, &record.message, &mut messages).await?;
-        Ok(ErasureReport { resends_searched_to, ..self.erase_messages(messages).await? })
+        let resends = find_resends(self.store, &record.message, &messages).await?;
+        messages.extend(resends.to_erase);
+
+        let mut report = self.erase_messages(messages).await?;
+        report.skipped.extend(resends.to_keep);
+        Ok(ErasureReport { resends_searched_to: resends.searched_to, ..report })
     }
 
     /// Erases only these messages.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use hub_types::resend::RESENT_FROM;
 
 use crate::id::MessageId;
-use crate::message::{Filter, ListOrder, Message};
+use crate::message::{Filter, ListOrder, Message, Status};
 use crate::port::{MessageStore, StoreError};
 use crate::time::Timestamp;
 use crate::topic::MetadataValues;
@@ -14,13 +14,22 @@ const PAGE_SIZE: u32 = 500;
 /// The search must end within a request.
 const MAX_PAGES: usize = 20;
 
-/// Adds to `family`, which holds the original and its copies, their resends and the copies of those. Returns where the search has
-/// stopped, unless it has reached the present.
-pub(super) async fn add_resends(
+/// The resends of a message, and their copies.
+#[derive(Default)]
+pub(super) struct Resends {
+    pub(super) to_erase: Vec<MessageId>,
+    /// Those that lead to a resend which has not ended. Without their metadata, a repeated erasure would not find that.
+    pub(super) to_keep: Vec<(MessageId, Status)>,
+    /// Where the search has stopped, unless it has reached the present.
+    pub(super) searched_to: Option<Timestamp>,
+}
+
+/// `family` holds the original and its copies.
+pub(super) async fn find_resends(
     store: &dyn MessageStore,
     original: &Message,
-    family: &mut Vec<MessageId>,
-) -> Result<Option<Timestamp>, StoreError> {
+    family: &[MessageId],
+) -> Result<Resends, StoreError> {
     let filter = Filter {
         sender: Some(original.sender.clone()),
         message_type: Some(original.message_type.clone()),
@@ -33,13 +42,16 @@ pub(super) async fn add_resends(
     };
     let mut known: HashSet<_> = family.iter().copied().collect();
 
+    let mut found = Vec::new();
     let mut after = None;
     for _ in 0..MAX_PAGES {
         let page = store.list(&filter, after, PAGE_SIZE).await?;
-        for message in page.items.iter().map(|record| &record.message) {
-            if resent_from(message).is_some_and(|source| known.contains(&source)) && known.insert(message.id)
+        for record in &page.items {
+            if let Some(source) = resent_from(&record.message)
+                && known.contains(&source)
+                && known.insert(record.message.id)
             {
-                family.push(message.id);
+                found.push((record.message.id, record.status, source));
             }
         }
 
@@ -48,7 +60,23 @@ pub(super) async fn add_resends(
             break;
         }
     }
-    Ok(after.map(|cursor| cursor.0.time()))
+
+    let mut needed = HashSet::new();
+    for (id, status, source) in found.iter().rev() {
+        if !status.is_final() || needed.contains(id) {
+            needed.insert(*source);
+        }
+    }
+
+    let mut resends = Resends { searched_to: after.map(|cursor| cursor.0.time()), ..Resends::default() };
+    for (id, status, _) in found {
+        if needed.contains(&id) {
+            resends.to_keep.push((id, status));
+        } else {
+            resends.to_erase.push(id);
+        }
+    }
+    Ok(resends)
 }
 
 /// A copy has the metadata of its publication, so this finds the copies of a resend, too.

@@ -1090,7 +1090,7 @@ SkipReason: TypeAlias = Literal['overlap', 'missed', 'denied']
 
 class SkippedMessageView(TypedDict):
     """
-    A message that is open, or a dead letter.
+    A message that is open or a dead letter, or a resend that has led to one.
     """
 
     id: str
