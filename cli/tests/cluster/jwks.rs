@@ -127,3 +127,34 @@ async fn a_key_taken_out_of_the_file_is_void_although_the_provider_is_down() -> 
     node.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_key_of_a_file_or_a_provider_can_be_withdrawn() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let http = Http::new();
+    let ours = Ed25519KeyPair::generate()?;
+    let theirs = Ed25519KeyPair::generate()?;
+    let file = folder.path().join("jwks.json");
+    std::fs::write(&file, key_set(&ours, "ours"))?;
+    let shown = Arc::new(Mutex::new(key_set(&theirs, "theirs")));
+    let (jwks, _running) = provider(&shown).await?;
+
+    let settings =
+        [("auth.enabled", "true"), ("auth.jwks_file", &file.to_string_lossy()), ("auth.jwks_url", &jwks)];
+    let mut node = TestNode::start(&folder.path().join("1"), &settings).await?;
+    node.ready(&http).await?;
+    let url = format!("{}/api/v1/messages", node.url);
+    let status = async |key, kid| http.get_as(&url, &token(key, kid)).await.unwrap().0;
+    assert_eq!([status(&ours, "ours").await, status(&theirs, "theirs").await], [StatusCode::OK; 2]);
+
+    // An unknown key makes the node read both sets again.
+    std::fs::write(&file, r#"{"keys":[]}"#)?;
+    assert_eq!(status(&ours, "unknown").await, StatusCode::UNAUTHORIZED);
+    assert_eq!(status(&ours, "ours").await, StatusCode::UNAUTHORIZED);
+
+    r#"{"keys":[]}"#.clone_into(&mut shown.lock());
+    assert_eq!(status(&theirs, "unknown").await, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(status(&theirs, "theirs").await, StatusCode::SERVICE_UNAVAILABLE);
+    node.stop().await;
+    Ok(())
+}

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use hub_api::auth::{KeyRefresher, KeySet, RefreshRequest};
+use hub_api::auth::{KeyError, KeyRefresher, KeySet, RefreshRequest};
 use hub_core::error::{chain, code};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -39,6 +39,8 @@ pub(crate) struct KeySource {
     document: Option<Value>,
     /// Whether the last fetch has succeeded; `None` before the first.
     is_current: Option<bool>,
+    /// Until its keys are in use, a file without any is a mistake. Later, it withdraws them.
+    is_watched: bool,
 }
 
 impl KeySource {
@@ -96,6 +98,10 @@ impl KeySource {
             Some(provider) => Some(fetch_document(provider).await?),
             None => None,
         };
+        if document.as_ref().is_some_and(withdraws_all_keys) && self.document.take().is_some() {
+            self.save();
+        }
+
         let keys = self.keys_with(document.as_ref())?;
         self.is_current = Some(true);
 
@@ -108,6 +114,7 @@ impl KeySource {
 
     /// Gives the keys to `install` now, and whenever it has read them again. Runs until it is dropped.
     pub(super) async fn watch(mut self, install: impl Fn(KeySet)) {
+        self.is_watched = true;
         let (refresher, mut requests) = KeyRefresher::channel();
         let mut kids = BTreeSet::new();
         let mut install = |keys: KeySet| {
@@ -145,6 +152,7 @@ impl KeySource {
 
     async fn refresh(&mut self, install: impl FnOnce(KeySet), waiting: Vec<RefreshRequest>) {
         let had_failed = self.is_current == Some(false);
+        let had_document = self.document.is_some();
         match self.fetch().await {
             Ok(keys) => {
                 install(keys);
@@ -154,6 +162,13 @@ impl KeySource {
                 }
                 if had_failed {
                     info!("the keys for tokens were read again");
+                }
+            }
+            Err(error) if had_document && self.document.is_none() => {
+                warn!(error = %chain(&error), "an identity provider has withdrawn all its keys");
+                match self.keys() {
+                    Ok(keys) => install(keys),
+                    Err(error) => warn_of_stale_keys(&error),
                 }
             }
             // It is tried again every few seconds: one line for an outage is enough.
@@ -176,7 +191,13 @@ impl KeySource {
             let wrong =
                 || CodedError::new(code::CONFIG, format!("the key set {} cannot be used", path.display()));
             let content = std::fs::read(path).map_err(|error| wrong().with_source(error))?;
-            keys = with_key_file(keys, &content).map_err(|error| wrong().with_source(error))?;
+            if self.is_watched
+                && serde_json::from_slice(&content).is_ok_and(|document| withdraws_all_keys(&document))
+            {
+                warn!(path = %path.display(), "a key set holds no key that can be used");
+            } else {
+                keys = with_key_file(keys, &content).map_err(|error| wrong().with_source(error))?;
+            }
         }
 
         match (&self.provider, document) {
@@ -210,6 +231,12 @@ async fn fetch_document(provider: &Provider) -> Result<Value, CodedError> {
     let text = fetched
         .map_err(|reason| CodedError::new(code::NO_KEY, format!("{provider} cannot be fetched: {reason}")))?;
     serde_json::from_str(&text).map_err(|error| unusable(provider).with_source(error))
+}
+
+/// Tells a key set without a usable key from a damaged file or an error page, which leave the last keys in use.
+fn withdraws_all_keys(document: &Value) -> bool {
+    document["keys"].is_array()
+        && matches!(KeySet::default().with_jwks(&document.to_string()), Err(KeyError::Empty(_)))
 }
 
 fn unusable(provider: &Provider) -> CodedError {

@@ -83,7 +83,7 @@ pub(crate) fn keys_check(verifier: &Verifier) -> Option<Check> {
         name: "token_keys",
         status: CheckStatus::Degraded,
         detail: format!(
-            "the keys of {} have never been fetched, so their tokens get 503: `message-hub doctor` says why",
+            "this node has no keys of {}, so their tokens get 503: `message-hub doctor` says why",
             providers.join(", ")
         ),
     })
