@@ -36,8 +36,8 @@ def test_a_reused_idempotency_key_is_retried_only_when_a_person_asks(server, out
 
 
 @only_sqlite
-def test_a_saga_with_a_reused_idempotency_key_is_not_retried(server, outbox, target):
-    for content in (1, 2):
+def test_later_sagas_with_a_reused_idempotency_key_are_refused_and_not_retried(server, outbox, target):
+    for content in range(10):
         step = {
             "name": "pay",
             "target_service": target.service,
@@ -46,8 +46,9 @@ def test_a_saga_with_a_reused_idempotency_key_is_not_retried(server, outbox, tar
         outbox.insert(json.dumps({"saga": {"steps": [step]}, "idempotency_key": target.service}))
 
     with outbox.relay(server.env):
-        outbox.wait_for("refused")
-        until(lambda: outbox.column("retry_at") == [None])
+        outbox.wait_for(*["refused"] * 9)
+        until(lambda: outbox.column("retry_at") == [None] * 9)
+    assert outbox.column("id") == list(range(2, 11))
     assert len(target.call("GET", f"/sagas?idempotency_key={target.service}")["items"]) == 1
 
 

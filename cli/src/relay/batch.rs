@@ -60,13 +60,23 @@ impl Batch {
         }
     }
 
-    /// The rows that start sagas. They have no ordering key, and each needs a request of its own.
-    pub(super) fn sagas(&self) -> Vec<(usize, SagaStart)> {
-        self.entries
-            .iter()
-            .enumerate()
-            .filter_map(|(index, entry)| Some((index, entry.saga()?.clone())))
-            .collect()
+    /// The rows that start sagas, in groups that can be sent at once. Each needs a request of its own. Rows with the same
+    /// idempotency key are in different groups, so that the earlier one wins.
+    pub(super) fn saga_groups(&self, max_size: usize) -> Vec<Vec<(usize, SagaStart)>> {
+        let mut groups: Vec<Vec<(usize, SagaStart)>> = Vec::new();
+        for (index, entry) in self.entries.iter().enumerate() {
+            let Some(start) = entry.saga() else { continue };
+
+            let open_group = groups.last_mut().filter(|group| {
+                group.len() < max_size
+                    && group.iter().all(|(_, other)| other.idempotency_key != start.idempotency_key)
+            });
+            match open_group {
+                Some(group) => group.push((index, start.clone())),
+                None => groups.push(vec![(index, start.clone())]),
+            }
+        }
+        groups
     }
 
     pub(super) fn has_accepted(&self) -> bool {

@@ -21,6 +21,7 @@ struct SagaRow<'a> {
 /// A request to `POST /sagas`, which is the same in each round.
 #[derive(Clone, Debug)]
 pub(super) struct SagaStart {
+    pub(super) idempotency_key: String,
     call: Call,
     headers: HeaderMap,
 }
@@ -43,10 +44,10 @@ impl SagaStart {
         }
 
         // In quotes, a key keeps its spaces and its own quotes.
-        let key = json!(key).to_string();
+        let quoted = json!(key).to_string();
         let call =
-            Call::post("/api/v1/sagas").json(with_sender(row.saga.get(), &fields, sender)?).key(Some(key));
-        Ok(Self { call, headers: trace_headers(context) })
+            Call::post("/api/v1/sagas").json(with_sender(row.saga.get(), &fields, sender)?).key(Some(quoted));
+        Ok(Self { idempotency_key: key, call, headers: trace_headers(context) })
     }
 
     /// Asks each node at most once. A refused row has its own backoff, and must not hold up the others.
@@ -87,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_saga_gets_the_sender_and_the_key_and_correlation_id_of_its_row() {
-        let SagaStart { call, headers } = parse(r#"{"saga": {"steps": [1.0]}}"#).unwrap();
+        let SagaStart { call, headers, .. } = parse(r#"{"saga": {"steps": [1.0]}}"#).unwrap();
 
         assert_eq!(call.body.unwrap(), r#"{"sender_service":"shop","steps": [1.0]}"#);
         assert_eq!(call.idempotency_key.unwrap(), r#""row""#);

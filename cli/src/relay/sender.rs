@@ -88,7 +88,7 @@ impl Sender {
     }
 
     async fn start_sagas(&self, batch: &mut Batch, deadline: Instant) -> Result<(), RoundError> {
-        for rows in batch.sagas().chunks(SAGA_CONCURRENCY) {
+        for rows in batch.saga_groups(SAGA_CONCURRENCY) {
             let results = join_all(rows.iter().map(|(_, start)| start.send(&self.client))).await;
 
             let mut failure = None;
