@@ -12,12 +12,12 @@ WITH commands AS (
     GROUP BY command
 )
 SELECT
-    concat_ws('/', hashtext(d.datname), d.oid, 'hub_outgoing'::regclass::oid) AS id,
-    -- A copy of a server has the same identifier and the same oids, but not the same start.
+    -- By name, because a restore changes the oids.
+    (SELECT concat_ws('/', hashtext(current_database()), hashtext(relnamespace::regnamespace::text))
+        FROM pg_class WHERE oid = 'hub_outgoing'::regclass) AS id,
+    -- A copy of a server has the same identifier and the same names, but not the same start.
     extract(epoch FROM pg_postmaster_start_time())::text AS server_id,
     getdatabaseencoding()::text AS encoding,
     has_any_column_privilege('hub_outgoing', 'UPDATE') AND has_table_privilege('hub_outgoing', 'DELETE') AS has_privileges,
     NOT EXISTS (SELECT FROM commands WHERE NOT is_allowed) AS has_policies,
     EXISTS (SELECT FROM commands WHERE NOT is_unconditional) AS may_hide_rows
-FROM pg_database d
-WHERE d.datname = current_database()
