@@ -153,7 +153,7 @@ impl From<Refusal> for Problem {
                 Self::new(code::TOO_MANY_JOBS, detail).retry_after(RETRY_AFTER_SLOW)
             }
             Refusal::OperatorDecision => {
-                let detail = "this would undo an operator's decision, which needs the scope cluster:admin";
+                let detail = "this would undo the decision of an operator or a manager, which the scope cluster:admin allows";
                 Self::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin)
             }
             Refusal::WrongMode(DeliveryMode::Topic) => {

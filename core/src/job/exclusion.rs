@@ -119,7 +119,9 @@ impl Exclusion {
             Self::Unreleased => "no record of a release by the sender or the transaction",
             Self::Expired => "past the expiry that the sender has set",
             Self::Saga => "part of a saga, which would not know the new message",
-            Self::SagaStep => "part of a saga, which waits for it; abort the saga, or cancel by id",
+            Self::SagaStep => {
+                "part of a saga, which waits for it; an operator can abort the saga, or cancel by id"
+            }
             Self::Ordered => "ordered by a key, so it would arrive after newer ones; resend by id",
             Self::Resent => "made by an earlier resend",
             Self::TopicCopy => "copied from a publication, which is resent itself",
