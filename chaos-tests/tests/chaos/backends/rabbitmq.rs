@@ -27,6 +27,7 @@ pub(crate) async fn restarted(harness: &mut Harness) -> anyhow::Result<()> {
     harness.servers.rabbitmq()?.start().await?;
     let after = harness.servers.rabbitmq()?.admin().started().await?;
     anyhow::ensure!(before != after, "RabbitMQ has been running since {before}: it was not restarted");
+    wait_until_reconnected(harness).await?;
     harness.works().await?;
     harness.record_fault(format!("RabbitMQ was restarted: it started at {before}, and again at {after}"));
     Ok(())
@@ -34,6 +35,14 @@ pub(crate) async fn restarted(harness: &mut Harness) -> anyhow::Result<()> {
 
 async fn connections(harness: &Harness) -> anyhow::Result<HashSet<String>> {
     Ok(harness.servers.rabbitmq()?.admin().connections().await?.into_iter().collect())
+}
+
+/// Deliveries go on without the broker, so they do not show this.
+async fn wait_until_reconnected(harness: &Harness) -> anyhow::Result<()> {
+    wait::until("the hubs are connected again", RECOVERY_TIMEOUT, async || {
+        Ok((connections(harness).await?.len() >= harness.cluster.nodes.len()).then_some(()))
+    })
+    .await
 }
 
 /// Closes all connections, as an operator can.
@@ -99,6 +108,7 @@ pub(crate) async fn wiped(harness: &mut Harness) -> anyhow::Result<()> {
     harness.servers.rabbitmq()?.wipe().await?;
     let virtual_hosts = admin.virtual_hosts().await?;
     anyhow::ensure!(virtual_hosts == ["/"], "this is still the old disk: {virtual_hosts:?}");
+    wait_until_reconnected(harness).await?;
     harness.receiver.set_delay(FAST_RESPONSE);
     harness.arrived(&ids).await?;
     harness.works().await?;
