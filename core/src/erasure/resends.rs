@@ -33,9 +33,7 @@ pub(super) async fn find_resends(
     let filter = Filter {
         sender: Some(original.sender.clone()),
         message_type: Some(original.message_type.clone()),
-        correlation_id: MetadataValues::parse(original.metadata.as_deref())
-            .get("correlation_id")
-            .map(Into::into),
+        correlation_id: original.correlation_id().as_deref().map(Into::into),
         created_after: Some(original.created_at),
         order: ListOrder::OldestFirst,
         ..Filter::default()

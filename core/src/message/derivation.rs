@@ -8,7 +8,6 @@ use std::time::Duration;
 use super::correlation::with_correlation_id;
 use super::{Extras, Message, NewMessage, late_due_time};
 use crate::time::Timestamp;
-use crate::topic::MetadataValues;
 
 /// How a message comes from another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +93,7 @@ impl NewMessage {
             message_type,
             content,
             metadata,
-            correlation_id: correlation_id(original),
+            correlation_id: original.correlation_id(),
             priority,
             created_at,
             deliver_at: late_due_time(created_at, now),
@@ -124,17 +123,13 @@ impl NewMessage {
         }
         self.extras = unless_empty(extras);
 
-        if let Some(id) = correlation_id(original).filter(|_| self.correlation_id.is_none())
+        if let Some(id) = original.correlation_id().filter(|_| self.correlation_id.is_none())
             && let Some(metadata) = with_correlation_id(self.metadata.as_deref(), &id, usize::MAX)
         {
             self.metadata = Some(metadata);
             self.correlation_id = Some(id);
         }
     }
-}
-
-fn correlation_id(message: &Message) -> Option<Arc<str>> {
-    MetadataValues::parse(message.metadata.as_deref()).get("correlation_id").map(Arc::from)
 }
 
 fn unless_empty(extras: Extras) -> Option<Arc<Extras>> {

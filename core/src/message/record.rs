@@ -13,6 +13,7 @@ use crate::id::{InstanceId, MessageId, NodeId, SagaId, ServiceName};
 use crate::origin::ScheduleOrigin;
 use crate::stats::Flow;
 use crate::time::Timestamp;
+use crate::topic::MetadataValues;
 
 /// The parts of a message that do not change after acceptance: the envelope that is sent to the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +49,11 @@ pub struct Message {
 }
 
 impl Message {
+    /// Parses the metadata to find it.
+    pub(crate) fn correlation_id(&self) -> Option<Arc<str>> {
+        MetadataValues::parse(self.metadata.as_deref()).get("correlation_id").map(Arc::from)
+    }
+
     /// Bytes of its content and metadata.
     #[must_use]
     pub fn bytes(&self) -> u64 {
