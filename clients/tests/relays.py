@@ -78,7 +78,8 @@ def node(folder, *settings, port=0):
     endpoints = folder / "hub/endpoints.json"
     endpoints.unlink(missing_ok=True)
     command = ["message-hub", "serve", "--data=hub", "--no-auth", f"--rest=127.0.0.1:{port}"]
-    command += ["--raft=127.0.0.1:0", *(f"--set={setting}" for setting in settings)]
+    command += ["--raft=127.0.0.1:0", "--set=messages.min_free_percent=0"]
+    command += [f"--set={setting}" for setting in settings]
 
     with Process(command, folder, {"PATH": os.environ["PATH"]}) as process:
         until(endpoints.exists)

@@ -24,6 +24,7 @@ struct Node(Child);
 impl Node {
     fn start(data: &Path, arguments: &[&str], notify: Option<&Path>) -> anyhow::Result<Self> {
         let mut command = message_hub(&["serve", "--no-auth", "--set", "node.drain_delay=0s"]);
+        command.args(["--set", "messages.min_free_percent=0"]);
         command.args(arguments).arg("--data").arg(data).env("CLUSTER_KEY", KEY).stderr(Stdio::null());
         if let Some(socket) = notify {
             command.env("NOTIFY_SOCKET", socket);

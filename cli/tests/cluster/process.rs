@@ -30,6 +30,7 @@ fn serve_at(folder: &Path, rest: &str, raft: &str) -> Command {
         .args(["serve", "--rest", rest, "--raft", raft, "--log-format", "json", "--data"])
         .arg(folder)
         .env_clear()
+        .env("MESSAGE_HUB_MESSAGES__MIN_FREE_PERCENT", "0")
         .current_dir(std::env::temp_dir())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
