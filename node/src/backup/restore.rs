@@ -60,7 +60,7 @@ pub async fn restore(backup: &File, data: &Path) -> Result<Restored, CodedError>
     let restore = RestoreParams { cluster, incarnation, backup_at: header.cluster_time() };
     let (state, applied, node) = unpacked.open_control(folder.path(), Some(&restore)).await?;
     init_log(&folder, Group::Control, applied, node).await?;
-    if let Some((_, applied)) = unpacked.open_messages(folder.path(), Some(node)).await? {
+    if let Some((_, applied)) = unpacked.open_messages(folder.path(), &state, Some(node)).await? {
         init_log(&folder, Group::Messages, applied, node).await?;
     }
     folder.save(identity.restored(node))?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hub_core::control::{Machine, RestoreParams, State};
 use hub_core::error::{Code, code};
+use hub_core::history::MIN_HISTORY;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::{AppliedMark, DeliverySlots, Group, SnapshotFile, StateMachine, StateMachineError};
 use hub_raft::{MemoryOptions, with_single_member};
@@ -126,6 +127,7 @@ impl Unpacked {
     pub(super) async fn open_messages(
         &mut self,
         folder: &Path,
+        control: &State,
         alone: Option<NodeId>,
     ) -> Result<Option<(Reader, AppliedMark)>, CodedError> {
         let Some(file) = self.take(Group::Messages) else { return Ok(None) };
@@ -134,6 +136,14 @@ impl Unpacked {
         let mut machine = sqlite::Options { folder, readers: READ_CONNECTIONS }.open(feed).await?;
         machine.install(file).await.map_err(state_machine_error)?;
         if let Some(node) = alone {
+            if self.header.hub.starts_with("0.4.") {
+                let needed = sqlite::NeededHistory {
+                    since: self.header.cluster_time().minus(MIN_HISTORY),
+                    referenced: control.referenced_messages(),
+                    backfills: Vec::new(),
+                };
+                machine.mark_omitted_history(&needed).await?;
+            }
             make_sole_member(&mut machine, node).await?;
         }
         Ok(Some((machine.reader(), machine.applied())))

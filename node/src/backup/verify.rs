@@ -64,7 +64,7 @@ pub async fn verify(backup: &File, scratch: &Path) -> Result<Summary, CodedError
     let scratch = ScratchDir::create(scratch)?;
     let mut unpacked = unpack(backup, &scratch.0)?;
     let (state, ..) = unpacked.open_control(&scratch.0, None).await?;
-    let messages = match unpacked.open_messages(&scratch.0, None).await? {
+    let messages = match unpacked.open_messages(&scratch.0, &state, None).await? {
         Some((reader, _)) => Some(reader.counts().await?),
         None => None,
     };

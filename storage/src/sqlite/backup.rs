@@ -162,37 +162,73 @@ async fn copy_needed(source: &Path, target: &Path, needed: NeededHistory) -> Res
     let mut connection = options.connect().await.map_err(DbError::sql(DURING))?;
     let _interrupt = database::interrupt_on_drop(&mut connection).await?;
 
-    sqlx::query("ATTACH ? AS live; BEGIN; CREATE TEMP TABLE needed (seq INTEGER PRIMARY KEY)")
-        .bind(utf8(source)?)
-        .execute(&mut connection)
-        .await
-        .map_err(DbError::sql(DURING))?;
-    sqlx::query(SELECT_NEEDED)
-        .bind(needed.since.as_millis())
-        .execute(&mut connection)
-        .await
-        .map_err(DbError::sql(DURING))?;
-    SELECT_REFERENCED.execute(&mut connection, &Vec::from_iter(needed.referenced), bind_id).await?;
-    for range in &needed.backfills {
-        sqlx::query(SELECT_PUBLICATIONS)
-            .bind(range.target.as_ref().map(ServiceName::as_str))
-            .bind(range.from.as_millis())
-            .bind(range.until.as_millis())
-            .execute(&mut connection)
-            .await
-            .map_err(DbError::sql(DURING))?;
-    }
+    select_needed(&mut connection, source, &needed).await?;
 
     let script = copy_script(&mut connection).await?;
     sqlx::raw_sql(AssertSqlSafe(script)).execute(&mut connection).await.map_err(DbError::sql(DURING))?;
 
     // The restored hub must know where its history begins.
     sqlx::query("DETACH live").execute(&mut connection).await.map_err(DbError::sql(DURING))?;
-    if let Some(old) = retention::read(&mut connection).await? {
-        let trimmed_until = old.trimmed_until.max(needed.since);
-        retention::write(&mut connection, Retention { trimmed_until, ..old }).await?;
+    mark_trimmed(&mut connection, needed.since).await?;
+    connection.close().await.map_err(DbError::sql(DURING))
+}
+
+/// A backup of version 0.4 does not say whether it has left out the history. It has if it lacks messages, and holds only needed ones.
+pub(super) async fn mark_omitted_history(path: &Path, needed: &NeededHistory) -> Result<(), DbError> {
+    let mut connection = database::options(path)
+        .pragma("temp_store", "memory")
+        .connect()
+        .await
+        .map_err(DbError::sql(DURING))?;
+    select_needed(&mut connection, path, needed).await?;
+
+    let lacks_history = sqlx::query_scalar(
+        "SELECT count(*) = (SELECT count(*) FROM needed) AND count(*) < (SELECT total(accepted_total) FROM live.backlog) \
+         FROM live.messages",
+    );
+    let lacks_history: bool = lacks_history.fetch_one(&mut connection).await.map_err(DbError::sql(DURING))?;
+    sqlx::query("COMMIT; DETACH live").execute(&mut connection).await.map_err(DbError::sql(DURING))?;
+
+    if lacks_history {
+        mark_trimmed(&mut connection, needed.since).await?;
     }
     connection.close().await.map_err(DbError::sql(DURING))
+}
+
+async fn mark_trimmed(connection: &mut SqliteConnection, until: Timestamp) -> Result<(), DbError> {
+    let Some(old) = retention::read(connection).await? else { return Ok(()) };
+    retention::write(connection, Retention { trimmed_until: old.trimmed_until.max(until), ..old }).await
+}
+
+/// Attaches `source` as `live`, begins a transaction, and fills the temporary table `needed`.
+async fn select_needed(
+    connection: &mut SqliteConnection,
+    source: &Path,
+    needed: &NeededHistory,
+) -> Result<(), DbError> {
+    sqlx::query("ATTACH ? AS live; BEGIN; CREATE TEMP TABLE needed (seq INTEGER PRIMARY KEY)")
+        .bind(utf8(source)?)
+        .execute(&mut *connection)
+        .await
+        .map_err(DbError::sql(DURING))?;
+    sqlx::query(SELECT_NEEDED)
+        .bind(needed.since.as_millis())
+        .execute(&mut *connection)
+        .await
+        .map_err(DbError::sql(DURING))?;
+    SELECT_REFERENCED
+        .execute(&mut *connection, &Vec::from_iter(needed.referenced.iter().copied()), bind_id)
+        .await?;
+    for range in &needed.backfills {
+        sqlx::query(SELECT_PUBLICATIONS)
+            .bind(range.target.as_ref().map(ServiceName::as_str))
+            .bind(range.from.as_millis())
+            .bind(range.until.as_millis())
+            .execute(&mut *connection)
+            .await
+            .map_err(DbError::sql(DURING))?;
+    }
+    Ok(())
 }
 
 /// The statements that copy the schema of `live` and its rows, without the messages that are not `needed`, and commit.

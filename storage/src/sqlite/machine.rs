@@ -12,6 +12,7 @@ use sqlx::Connection;
 use tokio::sync::Mutex;
 
 use super::apply::CacheLimits;
+use super::backup::{self, NeededHistory};
 use super::command::{Command, Reply};
 use super::compaction::Compactor;
 use super::damaged::DamagedMessages;
@@ -79,6 +80,11 @@ impl SqliteMachine {
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.reader.clone()
+    }
+
+    /// Records where the history begins, if this is a backup of version 0.4 without it. It shows once the database is opened again.
+    pub async fn mark_omitted_history(&self, needed: &NeededHistory) -> Result<(), DbError> {
+        backup::mark_omitted_history(&self.folder.lock().await.database(), needed).await
     }
 
     /// The compactor of this node's database.

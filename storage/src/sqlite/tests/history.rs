@@ -11,6 +11,7 @@ use hub_core::job::HistoryRange;
 use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
 use hub_core::origin::ScheduleOrigin;
 use hub_core::port::{AcceptMode, Accepted, Clock, ConsumerQueue, MessageStore, StateMachine, Take};
+use hub_core::time::Timestamp;
 use tempfile::TempDir;
 
 use super::{open, save};
@@ -278,4 +279,28 @@ async fn the_retention_of_keys_cannot_change_until_the_upgrade_to_0_4_is_finishe
 
     assert!(error.to_string().contains("0.4.0 or newer"), "{error}");
     assert_eq!(node.store.usage().await.unwrap().key_retention, DEFAULT_KEY_RETENTION);
+}
+
+#[tokio::test]
+async fn a_backup_of_version_0_4_shows_a_gap_only_if_it_has_left_out_history() {
+    let node = Node::new().await;
+    node.store.set_key_retention(HOUR, node.deadline()).await.unwrap();
+    node.deliver(node.message("old")).await;
+    node.clock.advance(MIN_HISTORY);
+    let needed = NeededHistory { since: node.clock.now(), referenced: [].into(), backfills: Vec::new() };
+    // The mark that this version writes into a backup must not be the one that the test finds.
+    let earlier = NeededHistory { since: needed.since.minus(MIN_HISTORY / 2), ..needed.clone() };
+
+    for (only, trimmed_until) in [(None, Timestamp::EPOCH), (Some(earlier), needed.since)] {
+        let backup = node.reader.copy(node.folder.path(), only).await.unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let mut machine = open(&folder.path().join("db")).await.unwrap();
+        machine.install(save(&*backup, folder.path())).await.unwrap();
+
+        machine.mark_omitted_history(&needed).await.unwrap();
+
+        super::close(machine).await;
+        let restored = Node::open(folder, node.clock.clone()).await;
+        assert_eq!(restored.store.usage().await.unwrap().trimmed_until, trimmed_until);
+    }
 }
