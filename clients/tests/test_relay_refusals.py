@@ -52,6 +52,15 @@ def test_later_sagas_with_a_reused_idempotency_key_are_refused_and_not_retried(s
     assert len(target.call("GET", f"/sagas?idempotency_key={target.service}")["items"]) == 1
 
 
+def test_a_row_that_is_too_large_to_read_blocks_its_key(server, outbox, target):
+    huge = {"target_service": target.service, "content": "x" * (65 << 20), "ordering_key": "a"}
+    outbox.insert(json.dumps(huge), message(target, "later", "a"))
+
+    with outbox.relay(server.env):
+        outbox.wait_for("refused", "blocked")
+    assert contents(target) == []
+
+
 def test_a_row_with_broken_json_blocks_its_key(server, outbox, target):
     broken = {
         "nan": message(target, math.nan, "nan"),

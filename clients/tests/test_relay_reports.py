@@ -1,5 +1,7 @@
 """Relays report to the hub, which shows the outboxes that need attention."""
 
+import time
+
 import pytest
 
 from relays import IS_LONG, LISTEN, REPORTS, assert_rows_pass, drain, message, only_sqlite, proxy_to, token
@@ -101,6 +103,22 @@ def test_relays_of_two_services_on_one_table_refuse_rows_without_a_sender(server
         assert "sender_service" in outbox.column("last_error")[0]
         assert outbox.column("retry_at") == [None]
 
+    assert drain(target) == []
+
+
+@only_sqlite
+def test_a_relay_that_starts_on_the_table_of_another_service_sends_none_of_its_rows(
+    server, outbox, target, sender
+):
+    with sender.relay(outbox) as owner:
+        sender.wait_for(status="working")
+        owner.kill()
+    outbox.insert(message(target, "unnamed"))
+    # The hub answers reports from a view that is up to a second old.
+    time.sleep(1)
+
+    with Sender(server).relay(outbox):
+        outbox.wait_for("refused")
     assert drain(target) == []
 
 

@@ -233,7 +233,8 @@ mod tests {
         ParsedRow::new(
             Row {
                 id,
-                message: Some(message.to_string().into()),
+                message: message.to_string().into(),
+                message_end: None,
                 context: MessageContext {
                     idempotency_key: Some("key".to_owned()),
                     ..MessageContext::default()

@@ -11,7 +11,7 @@ use super::broken_json;
 use super::saga::SagaStart;
 use crate::batch_policy::MAX_BATCH_BYTES;
 
-/// A larger row is not even read for its key.
+/// Of a larger row, only the beginning and the end are read for its key.
 pub(super) const MAX_ROW_BYTES: usize = 64 << 20;
 /// Longer than any valid target or ordering key, and short enough for an index.
 const MAX_NAME_CHARS: usize = 129;
@@ -73,16 +73,19 @@ pub(super) struct ParsedRow {
 
 impl ParsedRow {
     pub(super) fn new(row: Row, sender: DefaultSender<'_>, charset: Charset) -> Self {
-        let Row { id, message, context, attempts } = row;
+        let Row { id, message, message_end, context, attempts } = row;
+        let parsed = if message_end.is_some() { Err(too_large()) } else { parse(&message) };
 
-        let (payload, (target, key)) = match parse(message.as_deref()) {
+        let (payload, (target, key)) = match parsed {
             Ok((text, fields)) => (
                 payload(text, &fields, &context, sender),
                 target_and_key(|name| Some(fields.get(name)?.get())),
             ),
             Err(reason) => {
-                let text = String::from_utf8_lossy(message.as_deref().unwrap_or_default());
-                let fields = broken_json::fields(&text);
+                let text = String::from_utf8_lossy(&message);
+                let end = String::from_utf8_lossy(message_end.as_deref().unwrap_or_default());
+                let mut fields = broken_json::fields(&text);
+                fields.extend(broken_json::last_fields(&end));
                 (Err(reason.into()), target_and_key(|name| fields.get(name).copied()))
             }
         };
@@ -145,8 +148,7 @@ pub(super) fn with_sender(
     }
 }
 
-fn parse(message: Option<&[u8]>) -> Result<(&str, Fields<'_>), String> {
-    let bytes = message.ok_or_else(too_large)?;
+fn parse(bytes: &[u8]) -> Result<(&str, Fields<'_>), String> {
     let text = str::from_utf8(bytes).map_err(|error| format!("the message is not UTF-8: {error}"))?;
     let text = text.trim_start_matches('\u{feff}').trim_ascii();
     Ok((text, parse_object(text, "the message")?))

@@ -1,4 +1,4 @@
-//! Tells the hub what waits in the table, so that it can show a relay that is stuck or gone. No round waits for a report.
+//! Tells the hub what waits in the table, so that it can show a relay that is stuck or gone.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use hub_core::id::ServiceName;
 use message_hub_client::{Call, Client, Error, RelayReportInput, RelayReportView, source};
 use serde_json::json;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 
 use super::monitor::Monitor;
@@ -16,6 +17,8 @@ use crate::output;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// For each node.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a new relay waits to hear whether its table is shared.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A warning follows this many failed reports in a row. Shorter outages do not show at the hub.
 const FAILURES_BEFORE_WARNING: u64 = 6;
 
@@ -27,6 +30,8 @@ pub(super) struct Reporter {
     /// It stays set, because the other service goes on writing rows while its relay restarts.
     shared_with: OnceLock<ServiceName>,
     is_token_refused: AtomicBool,
+    attempted: Notify,
+    first_report: OnceCell<()>,
 }
 
 impl Reporter {
@@ -42,7 +47,16 @@ impl Reporter {
             monitor,
             shared_with: OnceLock::new(),
             is_token_refused: AtomicBool::new(false),
+            attempted: Notify::new(),
+            first_report: OnceCell::new(),
         })
+    }
+
+    /// Waits briefly until a report has succeeded or failed. Only the first call waits.
+    pub(super) async fn wait_for_first_report(&self) {
+        let wait =
+            || async { timeout(FIRST_REPORT_TIMEOUT, self.attempted.notified()).await.unwrap_or_default() };
+        self.first_report.get_or_init(wait).await;
     }
 
     /// Another service whose relay reads the same table.
@@ -73,6 +87,7 @@ impl Reporter {
                     self.record_failure(&error, failures);
                 }
             }
+            self.attempted.notify_one();
             sleep(INTERVAL).await;
         }
     }

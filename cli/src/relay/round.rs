@@ -110,6 +110,9 @@ impl Relay {
             Some(sender) if !is_token_refused => sender,
             _ => Sender::connect(&self.client).await?,
         };
+
+        // Otherwise, a relay that starts on another service's table would send the rows there as its own.
+        self.reporter.wait_for_first_report().await;
         let mut outcome =
             if is_idle { RoundOutcome::default() } else { self.relay_rows(&mut open.table, &sender).await? };
         self.sender = Some(sender);

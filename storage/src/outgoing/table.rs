@@ -19,6 +19,8 @@ const KEYS_PER_ROUND: usize = 500;
 const MAX_COUNT: u32 = 10_000;
 /// More than any valid idempotency key, trace or correlation id has.
 const MAX_CONTEXT_BYTES: usize = 2_048;
+/// How much is read at each end of a message that is too large. Its other fields stand before or after its content.
+const EXCERPT_BYTES: usize = 1 << 20;
 
 /// Identifies a row, even if ids begin again after a `TRUNCATE`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
@@ -34,8 +36,10 @@ pub struct RowId {
 pub struct Row {
     /// Which one it is.
     pub id: RowId,
-    /// Its message, unchecked; `None` if it exceeds [`ReadLimit::message_bytes`].
-    pub message: Option<Vec<u8>>,
+    /// Its message, unchecked; only the beginning if it exceeds [`ReadLimit::message_bytes`].
+    pub message: Vec<u8>,
+    /// The end of such a message.
+    pub message_end: Option<Vec<u8>>,
     /// Its key, trace and correlation id, as far as they are UTF-8.
     pub context: MessageContext,
     /// How often it was refused.
@@ -400,30 +404,35 @@ impl Table {
 }
 
 type Bytes = Option<Vec<u8>>;
-type Columns = (i64, String, Bytes, Bytes, Bytes, Bytes, Bytes, Option<i64>);
+type Columns = (i64, String, Bytes, Bytes, Bytes, Bytes, Bytes, Bytes, Option<i64>);
 
 /// Selects [`Columns`] in forms that decode, whatever a row holds.
 fn select_rows(dialect: &Dialect, bytes: fn(&str) -> String, status: &str, limit: ReadLimit) -> String {
     let Dialect { items, key_hex, message_size, .. } = dialect;
+    let message = bytes("message");
+    let is_too_large = format!("{message_size} > {}", limit.message_bytes);
     let context = ["idempotency_key", "traceparent", "tracestate", "correlation_id"]
         .map(|column| format!("substr({}, 1, {MAX_CONTEXT_BYTES})", bytes(column)));
 
     // The concatenation keeps the planner from reading the whole index of that status.
     format!(
-        "SELECT CAST(id AS BIGINT), {key_hex}, CASE WHEN {message_size} > {} THEN NULL ELSE coalesce({}, '') END, {}, \
+        "SELECT CAST(id AS BIGINT), {key_hex}, \
+            CASE WHEN {is_too_large} THEN substr({message}, 1, {EXCERPT_BYTES}) ELSE {message} END, \
+            CASE WHEN {is_too_large} THEN substr({message}, length({message}) - {EXCERPT_BYTES}) END, {}, \
             CASE status WHEN 'refused' THEN CAST(attempts AS BIGINT) END \
          FROM hub_outgoing o WHERE id IN (SELECT CAST(value AS BIGINT) FROM {items}) AND status || '' = '{status}'",
-        limit.message_bytes,
-        bytes("message"),
         context.join(", "),
     )
 }
 
-fn to_row((id, key_hex, message, key, traceparent, tracestate, correlation_id, attempts): Columns) -> Row {
+fn to_row(
+    (id, key_hex, message, message_end, key, traceparent, tracestate, correlation_id, attempts): Columns,
+) -> Row {
     let text = |bytes: Bytes| String::from_utf8(bytes?).ok();
     Row {
         id: RowId { id, key_hex },
-        message,
+        message: message.unwrap_or_default(),
+        message_end,
         context: MessageContext {
             idempotency_key: text(key),
             traceparent: text(traceparent),
