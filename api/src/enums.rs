@@ -44,7 +44,7 @@ schemas! {
     JobStatus = all!(job::Status: Running, Waiting, Stopping, Stopped, Finished);
 
     /// The limit of a backlog.
-    BacklogBound = &["count", "bytes", "age"];
+    BacklogBound = &["count", "bytes", "age", "scheduled"];
 
     /// The state of a transaction.
     TransactionStatus =

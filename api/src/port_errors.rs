@@ -271,6 +271,12 @@ impl From<AcceptRefusal> for Problem {
                         ("bytes", format!("the messages waiting for {target} are too large in total"))
                     }
                     BacklogBound::Age => ("age", format!("messages have been waiting too long for {target}")),
+                    BacklogBound::Scheduled => (
+                        "scheduled",
+                        format!(
+                            "the messages scheduled for {target} have reached messages.scheduled_limit or messages.scheduled_bytes"
+                        ),
+                    ),
                 };
                 Self::new(code::BACKLOG_FULL, detail).bound(name).retry_after(retry_after)
             }

@@ -137,7 +137,7 @@ pub struct Body<'a> {
     /// For a saga that is not shown: whether one with this id is open. Until it is not, a participant must keep its records.
     #[serde(skip_serializing_if = "Option::is_none")]
     saga_open: Option<bool>,
-    /// Which bound of the target's backlog is reached: `count`, `bytes` or `age`.
+    /// Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::enums::BacklogBound>)]
     bound: Option<&'static str>,

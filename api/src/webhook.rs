@@ -41,6 +41,8 @@ pub struct DeliveredMessage {
     pub attempt: u32,
     /// Its ordering key, if it has one.
     pub ordering_key: Option<String>,
+    /// Its tenant, if it has one.
+    pub tenant: Option<String>,
     /// The topic, if this is a copy of a publication.
     pub topic: Option<String>,
     /// The id of that publication, the same for all subscribers.

@@ -43,6 +43,7 @@ const ITEM: &[Column] = &[
     ("content", "/message/content"),
     ("metadata", "/message/metadata"),
     ("ordering key", "/message/ordering_key"),
+    ("tenant", "/message/tenant"),
     ("ttl (s)", "/message/ttl_seconds"),
     ("last run", "/last_run/scheduled_at"),
     ("last message", "/last_run/message_id"),
@@ -159,6 +160,9 @@ struct MessageArgs {
     /// With a key, a run waits until the one before it has ended.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     ordering_key: Option<String>,
+    /// On whose behalf the message is sent.
+    #[arg(long, value_name = "TENANT", allow_hyphen_values = true)]
+    tenant: Option<String>,
     /// Give a run up this long after it was due, e.g. 2h.
     #[arg(long, value_parser = time_args::parse_seconds, value_name = "DURATION")]
     ttl: Option<u64>,
@@ -182,6 +186,7 @@ impl MessageArgs {
             content: Some(json_text("--content", &self.content)?.get().into()),
             metadata: metadata.map(|json| json.get().into()),
             ordering_key: self.ordering_key,
+            tenant: self.tenant,
             ttl_seconds: self.ttl.map(i64::try_from).transpose().map_err(Failure::failed)?,
             ..MessageInput::default()
         })

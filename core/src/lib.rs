@@ -10,6 +10,7 @@ pub mod concurrency;
 pub mod control;
 pub mod delivery;
 pub mod erasure;
+pub mod fairness;
 pub mod history;
 pub mod invariant;
 pub mod job;

@@ -4,13 +4,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use hub_api::auth::Verifier;
+use hub_core::control::State;
 use hub_core::error::code;
 use hub_core::port::{Clock, IdSource, Tracer};
 use hub_core::stats::Recorder;
 use hub_node_workers::clock::HubClock;
 use hub_node_workers::ids::Ids;
 use hub_node_workers::lifecycle::{Stage, Tasks};
+use hub_storage::ScheduledLimit;
 use prometheus::Registry;
+use tokio::sync::watch;
 use tracing::warn;
 
 use crate::config::Config;
@@ -85,6 +88,12 @@ impl NodeContext {
     #[must_use]
     pub(crate) fn dyn_clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.clock) as Arc<dyn Clock>
+    }
+
+    /// The limit on scheduled messages, which follows the settings and the control state.
+    pub(crate) fn scheduled_limit(&self, state: watch::Receiver<State>) -> ScheduledLimit {
+        let settings = self.settings.clone();
+        ScheduledLimit::new(move || settings.current().messages.scheduled(&state.borrow()))
     }
 
     /// 128 random bits.

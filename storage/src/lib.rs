@@ -1,13 +1,14 @@
 //! The message stores, the queues and the shared cache. All SQL, AMQP and Redis code of the hub is in this crate.
 
 pub mod copy;
-mod fair_queue;
+mod fair_queues;
 mod freeze;
 mod listing;
 pub mod memory;
 pub mod outgoing;
 pub mod postgres;
 mod projection_json;
+mod queue_reader;
 pub mod rabbitmq;
 pub mod redis;
 mod server_url;
@@ -15,4 +16,5 @@ pub mod sqlite;
 #[cfg(feature = "suite")]
 pub mod suite;
 
+pub use fair_queues::ScheduledLimit;
 pub use server_url::ServerUrl;

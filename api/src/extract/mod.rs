@@ -6,6 +6,7 @@ mod conditions;
 mod cookie;
 mod half_close;
 mod params;
+mod tenant;
 mod trace;
 
 pub(crate) use body::{
@@ -21,4 +22,5 @@ pub(crate) use params::{
     Params, bad_field, bad_path, fingerprint, idempotency_key, message_id, one_of, request_id, service_name,
     transaction_id,
 };
+pub(crate) use tenant::without_tenants;
 pub(crate) use trace::{CallerSlot, PeerAddr, REQUEST_ID, Trace};

@@ -171,7 +171,7 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "getService" | "getServiceRoutes" | "getServiceHealth" => {
             (Some(VIEWERS), &[CONTROL, &[code::NO_SERVICE]])
         }
-        "listBlockedKeys" => (Some(READERS), &[CONTROL, STORE, &[code::NO_SERVICE]]),
+        "listBlockedKeys" | "listServiceFlows" => (Some(READERS), &[CONTROL, STORE, &[code::NO_SERVICE]]),
         "getServiceBacklog" => (Some(VIEWERS), &[CONTROL, STORE, &[code::NO_SERVICE]]),
         "listServices" | "listServiceHealth" | "watchServices" => (Some(VIEWERS), &[CONTROL]),
         "heartbeatInstance" => (

@@ -64,6 +64,7 @@ const MESSAGE: &[Header] = &[
         false,
     ),
     ("ce-orderingkey", "With `delivery.body: content`: the ordering key, percent-encoded.", "ada", false),
+    ("ce-tenant", "With `delivery.body: content`: the tenant, percent-encoded.", "acme", false),
     ("ce-topic", "With `delivery.body: content`: the topic of a publication.", "characters", false),
     ("ce-publicationid", "With `delivery.body: content`: the id of that publication.", ID, false),
     ("ce-schedule", "With `delivery.body: content`: the schedule that has sent it.", "nightly", false),

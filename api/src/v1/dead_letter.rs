@@ -64,6 +64,7 @@ pub struct DeadLetterView {
         ("service" = Option<String>, Query, description = "For this target."),
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),
+        ("tenant" = Option<String>, Query, description = "Of this tenant."),
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
         ("reason" = Option<crate::enums::DeadReason>, Query, description = "Given up for this reason.", example = "exhausted"),
         ("error" = Option<String>, Query, description = "With exactly this `error_message`; `none`: without one."),

@@ -76,7 +76,7 @@ const OTHERS: &str = "
     drainNode eraseMessage eraseSaga extendLease finishUpgrade forceBreakerClosed forceBreakerOpen getBreaker getCluster getDeadLetterJob
     getMessageJob getOverview getService getServiceAccess getServiceBacklog getServiceHealth getServiceRoutes getSession
     getStats getTopic getTopicAccess getTransactionOutcome groupDeadLetters health heartbeatInstance liftRevocation
-    listAccessRules listAudit listBlockedKeys listBreakerEvents listBreakers listDeadLetterJobs listMessageJobs
+    listAccessRules listAudit listBlockedKeys listServiceFlows listBreakerEvents listBreakers listDeadLetterJobs listMessageJobs
     listRevocations listSagas listServiceHealth listServiceStats listServices listTopics listTransactions livez metrics
     nackMessage observeBreaker pauseService pauseTransactions putServiceAccess putTopicAccess readyz registerService
     releaseLease removeNode renewTransaction reportRelay resetBreaker resolveBranch resumeCluster resumeService resumeTransactions
@@ -110,6 +110,7 @@ const MANAGED: &[(&str, &str, &str)] = &[
     ("getServiceHealth", "GET /services/stock/health", ""),
     ("getServiceBacklog", "GET /services/stock/backlog", ""),
     ("listBlockedKeys", "GET /services/stock/blocked-keys", ""),
+    ("listServiceFlows", "GET /services/stock/flows", ""),
     ("getStats", "GET /stats?service=stock", ""),
     ("pauseService", "PUT /services/orders/pause", ""),
     ("resumeService", "PUT /services/stock/resume", ""),

@@ -9,18 +9,20 @@ use async_trait::async_trait;
 use hub_core::audit;
 use hub_core::codec::{Command as _, Decoded};
 use hub_core::control::{ArchiveRow, Command, Formats, Machine, Reply, State};
+use hub_core::fairness::{FlowSample, SampledMessage};
 use hub_core::id::{InstanceId, MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{
     Cursor, DeadGroup, DeadGroups, Filter, Fingerprint, IdempotencyKey, ListOrder, NewMessage, Page, Record,
     Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BreakerPeers, BreakerView,
-    CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl, ClusterError,
-    ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Erasure, Group, GroupStatus,
-    HealthReports, HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker, MemoryMachine,
-    MessageStore, NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck, ReadError, Readiness,
-    Replicator, RetentionCutoff, RetryScope, Role, Scheduled, StoreError, Submitted, SweepReport, Trouble,
+    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogBound, BacklogSize, BreakerPeers,
+    BreakerView, CancelOutcome, Check, CheckReport, CheckResult, CheckStatus, Clock, ClusterControl,
+    ClusterError, ClusterStatus, Committed, Consistency, DeadLetterOutcome, Entry, Erasure, Group,
+    GroupStatus, HealthReports, HeartbeatError, Heartbeats, IdSource, KeyUse, Leadership, LiveBreaker,
+    MemoryMachine, MessageStore, NodeStatus, PeerQueryError, PeerWindow, ProposeError, QuorumCheck,
+    ReadError, Readiness, Replicator, RetentionCutoff, RetryScope, Role, StoreError, Submitted, SweepReport,
+    Trouble,
 };
 use hub_core::registry::CheckKind;
 use hub_core::time::{Moment, Timestamp};
@@ -354,8 +356,29 @@ impl MessageStore for FakeStore {
         Ok(self.taken.lock().iter().map(|new| new.id).zip(1..).collect())
     }
 
-    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
-        panic!("no request does this")
+    async fn scheduled(&self, _: &ServiceName) -> Result<BacklogSize, StoreError> {
+        Ok(BacklogSize::default())
+    }
+
+    fn scheduled_limit(&self) -> Option<BacklogSize> {
+        None
+    }
+
+    async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
+        Ok(self.backlog(target).await?.depth)
+    }
+
+    async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
+        self.check()?;
+        let records = self.records.lock();
+        let open =
+            records.values().filter(|record| record.message.target == *target && record.status.is_open());
+        let messages: Vec<_> = open
+            .map(|Record { message, .. }| {
+                SampledMessage::new(message.sender.clone(), message.extras.as_deref(), false)
+            })
+            .collect();
+        Ok(FlowSample { population: messages.len() as u64, messages, is_complete: true })
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {

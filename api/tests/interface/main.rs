@@ -59,6 +59,7 @@ mod service_options;
 mod services;
 mod stats;
 mod teams;
+mod tenants;
 mod timeline;
 mod topics;
 mod transactions;

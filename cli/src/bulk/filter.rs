@@ -24,6 +24,9 @@ pub(crate) struct FilterArgs {
     /// Only those of this type.
     #[arg(long = "type", value_name = "TYPE")]
     message_type: Option<String>,
+    /// Only those of this tenant.
+    #[arg(long, value_name = "TENANT", allow_hyphen_values = true)]
+    tenant: Option<String>,
     /// Only those whose last error, its class, or the target's reason for a dead letter contains this text, such as timeout.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
@@ -63,6 +66,7 @@ impl FilterArgs {
             service: self.service.clone(),
             sender: self.sender.clone(),
             message_type: self.message_type.clone(),
+            tenant: self.tenant.clone(),
             error_contains: self.error.clone(),
             http_status: self.http_status,
             ..JobFilter::default()

@@ -151,6 +151,9 @@ struct Filter {
     /// Only of this type.
     #[arg(long = "type", value_name = "TYPE")]
     message_type: Option<String>,
+    /// Only of this tenant.
+    #[arg(long, value_name = "TENANT", allow_hyphen_values = true)]
+    tenant: Option<String>,
     /// Only with this `metadata.correlation_id`.
     #[arg(long, value_name = "ID")]
     correlation_id: Option<String>,
@@ -165,6 +168,7 @@ impl Filter {
             ("target_service", self.target.as_ref().map(ServiceName::as_str)),
             ("sender_service", self.sender.as_ref().map(ServiceName::as_str)),
             ("message_type", self.message_type.as_deref()),
+            ("tenant", self.tenant.as_deref()),
             ("correlation_id", self.correlation_id.as_deref()),
         ];
         for (name, value) in fields {
@@ -235,6 +239,7 @@ const ITEM: &[Column] = &[
     ("schedule", "/schedule/name"),
     ("scheduled for", "/schedule/scheduled_at"),
     ("ordering key", "/ordering_key"),
+    ("tenant", "/tenant"),
     ("trace id", "/trace_id"),
     ("priority", "/priority"),
     ("retries", "/retry_count"),

@@ -48,6 +48,9 @@ pub(super) struct Send {
     /// Messages with the same target and key are delivered one at a time, in order.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with_all = ["delay", "deliver_at"])]
     ordering_key: Option<String>,
+    /// On whose behalf it is sent. A tenant with few waiting messages goes before one with many.
+    #[arg(long, value_name = "TENANT", allow_hyphen_values = true)]
+    tenant: Option<String>,
     /// Discard this dead letter in the same write. If it blocks its ordering key, take its place.
     #[arg(long, value_name = "ID", conflicts_with = "file")]
     replaces: Option<MessageId>,
@@ -184,6 +187,7 @@ fn body(message: &Send, subject: Option<String>) -> Result<String, Failure> {
         max_retries: message.max_retries.map(i64::from),
         topic: message.topic.as_ref().map(ToString::to_string),
         ordering_key: message.ordering_key.clone(),
+        tenant: message.tenant.clone(),
         keep_reply: message.keep_reply.then_some(true),
         ..MessageInput::default()
     };

@@ -390,8 +390,14 @@ mod tests {
     #[tokio::test]
     async fn a_message_that_was_deleted_does_not_end_the_watch() {
         let hub = Router::new().route("/api/v1/messages", get(|| async { r#"{"items":[]}"# }));
-        let filter =
-            Filter { status: None, target: None, sender: None, message_type: None, correlation_id: None };
+        let filter = Filter {
+            tenant: None,
+            status: None,
+            target: None,
+            sender: None,
+            message_type: None,
+            correlation_id: None,
+        };
         let watch = Watch { id: None, filter };
         let mut tracker = ChangeTracker { started: true, ..ChangeTracker::default() };
         assert!(tracker.update(id(5), state("pending", 0)));

@@ -83,6 +83,8 @@ enum Command {
     Backlog(Name),
     /// List the ordering keys of a service that make no progress, each with a command that helps.
     BlockedKeys(Name),
+    /// List the senders and tenants with the most waiting messages. Long queues are sampled.
+    Flows(Name),
     /// Change the secret that signs deliveries to a service.
     Secret(secret::Secret),
 }
@@ -200,6 +202,8 @@ const BACKLOG: &[Column] = &[
     ("open", "/depth"),
     ("bytes", "/bytes"),
     ("in flight", "/in_flight"),
+    ("due or in flight", "/due"),
+    ("scheduled", "/scheduled"),
     ("oldest", "/oldest"),
     ("oldest age (s)", "/oldest_age_s"),
     ("accepted", "/accepted_total"),
@@ -208,6 +212,8 @@ const BACKLOG: &[Column] = &[
     ("open sagas", "/open_sagas"),
     ("schedules", "/schedules"),
 ];
+
+const FLOWS: &[Column] = &[("SENDER", "/sender_service"), ("TENANT", "/tenant"), ("WAITING", "/waiting")];
 
 const BLOCKED_KEYS: &[Column] = &[
     ("KEY", "/ordering_key"),
@@ -254,6 +260,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
         Command::Backlog(service) => show_backlog(&client, output, &service.name, &response.body).await,
         Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
+        Command::Flows(_) => output.page(&response.body, FLOWS),
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
@@ -340,6 +347,7 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::Routes(service) => Call::get(service_path(&service.name, "/routes")),
         Command::Backlog(service) => Call::get(service_path(&service.name, "/backlog")),
         Command::BlockedKeys(service) => Call::get(service_path(&service.name, "/blocked-keys")),
+        Command::Flows(service) => Call::get(service_path(&service.name, "/flows")),
         Command::Secret(secret) => secret.call()?,
     })
 }

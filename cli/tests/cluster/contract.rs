@@ -381,7 +381,7 @@ async fn topics_and_consumers(api: &Contract, url: &str, name: &str) -> anyhow::
     let copy = format!("/api/v1/messages/{id}");
     post(204, &format!("{copy}/release"), json!({"attempt": 1})).await?;
     call(200, Method::POST, &format!("/api/v1/services/{name}-puller/receive")).await?;
-    for list in ["blocked-keys", "check-backs"] {
+    for list in ["blocked-keys", "flows", "check-backs"] {
         call(200, Method::GET, &format!("/api/v1/services/{name}-puller/{list}")).await?;
     }
     post(200, &format!("{copy}/extend"), json!({"attempt": 2, "seconds": 60})).await?;

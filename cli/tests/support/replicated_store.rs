@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::audit;
 use hub_core::control::{ArchiveRow, Command, Machine};
+use hub_core::fairness::FlowSample;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, Erasure, KeyUse, MessageStore, Replicator, RetentionCutoff, RetryScope, Scheduled,
-    StoreError, Submitted, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, AuditLog, Backlog, BacklogSize, CancelOutcome, Clock, Consistency,
+    DeadLetterOutcome, Erasure, KeyUse, MessageStore, Replicator, RetentionCutoff, RetryScope, StoreError,
+    Submitted, SweepReport,
 };
 use hub_raft::{
     ClusterKey, ControlGroup, Group, GroupOptions, JoinClient, JoinRequest, MemoryOptions, Profile,
@@ -122,6 +123,7 @@ impl Node {
             Group::open(options, machine, &transport, Some(feed.clone()), &registry).await.unwrap();
         let mut options = StoreOptions::new(dir.to_owned());
         options.backlog = BACKLOG.into();
+        options.scheduled_limit = hub_storage::suite::scheduled_limit();
         options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
         let ports = store_ports(Arc::new(messages.clone()), reader, feed, env.clock.clone());
         let (service, store) = options.build(ports);
@@ -274,8 +276,20 @@ impl MessageStore for ViaFollower {
         self.leader.key_places(ids, deadline).await
     }
 
-    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
+    async fn scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError> {
         self.leader.scheduled(target).await
+    }
+
+    fn scheduled_limit(&self) -> Option<BacklogSize> {
+        self.leader.scheduled_limit()
+    }
+
+    async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
+        self.leader.count_due(target).await
+    }
+
+    async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
+        self.leader.sample_flows(target).await
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {

@@ -56,6 +56,11 @@ pub(super) const fn service_reply(name: ServiceName, created: bool, secret: Opti
 }
 
 impl State {
+    /// Whether an operator or a restore has stopped the deliveries to this service.
+    pub fn withholds_messages(&self, name: &ServiceName) -> bool {
+        self.restore_hold.is_some() || self.services.get(name).is_some_and(|service| service.paused)
+    }
+
     /// The `max_concurrency` of a registration that names none. `configured` is the node's setting. Without it, an upgraded cluster
     /// keeps its default, which its services may rely on.
     #[must_use]

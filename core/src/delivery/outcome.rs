@@ -342,6 +342,8 @@ pub struct AttemptResult {
     pub error: Option<Arc<str>>,
     /// What the target could not read.
     pub unreadable: Option<Unreadable>,
+    /// The target has asked for a delay of only this message (423 with `Retry-After`).
+    delays_only_this: bool,
     /// The target refused the hub's credentials or signature (401).
     is_unauthorized: bool,
 }
@@ -413,7 +415,13 @@ impl AttemptResult {
             error: Some(error),
             unreadable: Some(unreadable),
             is_unauthorized: false,
+            delays_only_this: false,
         }
+    }
+
+    /// Whether a healthy target has declined this one message, without doing its work.
+    pub const fn is_declined(&self) -> bool {
+        self.unreadable.is_some() || self.delays_only_this
     }
 
     /// Takes into account how an ambiguous failure relates to earlier calls.
@@ -438,8 +446,14 @@ impl AttemptResult {
         now: Timestamp,
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
-        let ResponseClass { attempt, evidence, final_outcome, retry_after: requested_delay, is_unauthorized } =
-            class;
+        let ResponseClass {
+            attempt,
+            evidence,
+            final_outcome,
+            retry_after: requested_delay,
+            is_unauthorized,
+            delays_only_this,
+        } = class;
         let retry_after = requested_delay.map(|wait| wait.min(policy.max_retry_after()));
         let counted = attempt != AttemptOutcome::HubFault;
         let outcome = match final_outcome {
@@ -453,10 +467,20 @@ impl AttemptResult {
         // A target that throttles without a time gets no calls for one base step.
         let base = Duration::from_millis(u64::from(policy.base_ms));
         let cooldown = (evidence == Evidence::Throttle).then(|| retry_after.unwrap_or(base));
-        let asks_for_time = evidence == Evidence::Throttle && requested_delay.is_some();
+        let asks_for_time = delays_only_this || (evidence == Evidence::Throttle && requested_delay.is_some());
         let fails = attempt == AttemptOutcome::Failed && !asks_for_time;
         let at_instance = if fails { Evidence::Failure } else { evidence.at_instance() };
-        Self { outcome, attempt, evidence, at_instance, cooldown, error, unreadable: None, is_unauthorized }
+        Self {
+            outcome,
+            attempt,
+            evidence,
+            at_instance,
+            cooldown,
+            error,
+            unreadable: None,
+            is_unauthorized,
+            delays_only_this,
+        }
     }
 }
 
@@ -494,11 +518,19 @@ struct ResponseClass {
     /// How long the target asked to be left alone.
     retry_after: Option<Duration>,
     is_unauthorized: bool,
+    delays_only_this: bool,
 }
 
 impl ResponseClass {
     const fn retry(attempt: AttemptOutcome, evidence: Evidence, retry_after: Option<Duration>) -> Self {
-        Self { attempt, evidence, final_outcome: None, retry_after, is_unauthorized: false }
+        Self {
+            attempt,
+            evidence,
+            final_outcome: None,
+            retry_after,
+            is_unauthorized: false,
+            delays_only_this: false,
+        }
     }
 
     /// The target is alive, and another try would not help.
@@ -539,6 +571,10 @@ fn classify(response: &TargetResponse, policy: &RetryPolicy) -> ResponseClass {
         }
         429 => ResponseClass::retry(A::Failed, Evidence::Throttle, retry_after),
         503 if retry_after.is_some() => ResponseClass::retry(A::Failed, Evidence::Throttle, retry_after),
+        423 if retry_after.is_some() => ResponseClass {
+            delays_only_this: true,
+            ..ResponseClass::retry(A::Failed, Evidence::Success, retry_after)
+        },
         410 if !is_listed => ResponseClass::terminal(Outcome::Gone),
         // A retry would send the same content again.
         _ if refuses_content(status) && !is_listed => {

@@ -15,6 +15,7 @@ impl Extras {
     pub fn erased(extras: Option<&Self>, at: Timestamp) -> Self {
         let mut extras = extras.cloned().unwrap_or_default();
         extras.erased_at.get_or_insert(at);
+        extras.tenant = None;
 
         if let Some(saga) = &mut extras.saga {
             saga.replies = "{}".to_owned();
@@ -54,6 +55,7 @@ impl Template {
         self.content = ERASED_CONTENT.into();
         self.metadata = None;
         self.correlation_id = None;
+        self.tenant = None;
     }
 }
 
@@ -62,12 +64,7 @@ impl Saga {
     pub fn erase(&mut self, at: Timestamp) {
         self.erased_at.get_or_insert(at);
 
-        let definition = Arc::make_mut(&mut self.definition);
-        definition.on_end.iter_mut().for_each(Template::erase);
-        for step in &mut definition.steps {
-            step.action.erase();
-            step.compensation.iter_mut().for_each(Template::erase);
-        }
+        Arc::make_mut(&mut self.definition).templates_mut().for_each(Template::erase);
 
         let moves = self.history.iter_mut().chain([&mut self.current]);
         for report in moves.filter_map(|one| one.report.as_mut()) {

@@ -88,6 +88,7 @@ fn takes(spec: &JobSpec, saga: &Saga) -> bool {
         selector.target.as_ref().is_none_or(|target| *target == template.target)
             && selector.sender.as_ref().is_none_or(|sender| *sender == template.sender)
             && selector.message_type.as_ref().is_none_or(|kind| *kind == template.message_type)
+            && (selector.tenant.is_none() || selector.tenant == template.tenant)
             && selector.correlation_id.as_deref().is_none_or(is_correlated)
     };
     saga.erased_at.is_none() && was_open && saga.definition.templates().any(matches)

@@ -11,7 +11,7 @@ use crate::control::Formats;
 use crate::delivery::{LEASE_EXPIRED_ERROR, TransportError, status_error_message};
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status};
+use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status, check_tenant};
 use crate::time::Timestamp;
 
 /// Most messages that a job can name.
@@ -100,6 +100,8 @@ pub struct Selector {
     pub sender: Option<ServiceName>,
     /// Of this type.
     pub message_type: Option<Arc<str>>,
+    /// Of this tenant. Needs the formats of version 0.5.
+    pub tenant: Option<Arc<str>>,
     /// In this state; in the usual states for the action if `None`.
     pub status: Option<Status>,
     /// Dead for this reason.
@@ -147,6 +149,10 @@ impl JobSpec {
     /// The formats that the job needs.
     #[must_use]
     pub const fn formats(&self) -> Formats {
+        if self.selector.tenant.is_some() {
+            return Formats::V0_5;
+        }
+
         let is_new =
             matches!(self.action, Action::Erase | Action::Backfill) || self.selector.has_exact_cause();
         if is_new { Formats::V0_4 } else { Formats::V0_2 }
@@ -187,6 +193,9 @@ impl JobSpec {
                 pointer,
                 format!("must have at most {MAX_CAUSE_BYTES} bytes"),
             )?;
+        }
+        if let Some(tenant) = &selector.tenant {
+            check_tenant(tenant).map_err(|detail| FieldError::invalid("/filter/tenant", detail))?;
         }
         ensure(selector.ids.len() <= MAX_IDS, "/filter/ids", format!("must have at most {MAX_IDS} items"))?;
         self.check_erasure()?;
@@ -256,6 +265,7 @@ impl JobSpec {
             correlation_id: selector.correlation_id.clone(),
             sender: selector.sender.clone(),
             message_type: selector.message_type.clone(),
+            tenant: selector.tenant.clone(),
             // The times of a job for dead letters are times of death. A letter that died after a time may have been created
             // before it.
             created_after: selector.after.filter(|_| is_created),
@@ -288,6 +298,7 @@ impl JobSpec {
         selector.target.as_ref().is_none_or(|target| *target == message.target || topic == Some(target))
             && selector.sender.as_ref().is_none_or(|sender| *sender == message.sender)
             && selector.message_type.as_ref().is_none_or(|kind| *kind == message.message_type)
+            && selector.tenant.as_deref().is_none_or(|tenant| message.tenant() == Some(tenant))
             && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
             && selector.error_contains.as_ref().is_none_or(|part| {
                 [error, error_class(error), &target_reason].iter().any(|text| contains(text, part))
@@ -336,6 +347,7 @@ impl Selector {
             ("subscriber", text(self.subscriber.as_ref())),
             ("sender", text(self.sender.as_ref())),
             ("message_type", text(self.message_type.as_ref())),
+            ("tenant", text(self.tenant.as_ref())),
             ("correlation_id", text(self.correlation_id.as_ref())),
             ("status", text(self.status)),
             ("reason", text(self.reason.as_ref())),

@@ -2,7 +2,6 @@
 //!
 //! No pattern or literal here has `..`, so a new field does not compile until it has a decision.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::correlation::with_correlation_id;
@@ -33,6 +32,7 @@ impl Derivation {
             topic,
             publication_id,
             schedule,
+            tenant,
             strict,
             // These describe the original alone.
             saga: _,
@@ -48,6 +48,7 @@ impl Derivation {
             topic: if self.is_copy() { Some(original.target.clone()) } else { topic },
             publication_id: if self.is_copy() { Some(original.id) } else { publication_id },
             schedule,
+            tenant,
             // For the others, the target's present setting decides.
             strict: strict && self == Self::Correction,
             replaces: (self == Self::Correction).then_some(original.id),
@@ -106,22 +107,23 @@ impl NewMessage {
             idempotency: None,
             hold: None,
             ordering_key,
-            extras: unless_empty(derivation.extras(original)),
+            extras: derivation.extras(original).unless_empty(),
         }
     }
 
-    /// Completes the message of a request with what a sender cannot set, and with the correlation id if it has none.
+    /// Completes the message of a request with what a sender cannot set, and with the tenant and the correlation id if it has none.
     pub fn inherit_from(&mut self, original: &Message, derivation: Derivation) {
         let mut extras = derivation.extras(original);
         let own = self.extras.take().unwrap_or_default();
         extras.keep_reply = own.keep_reply;
         extras.topic_as_of = own.topic_as_of;
         extras.strict |= own.strict;
+        extras.tenant = own.tenant.clone().or(extras.tenant);
 
         if extras.strict {
             self.make_strict();
         }
-        self.extras = unless_empty(extras);
+        self.extras = extras.unless_empty();
 
         if let Some(id) = original.correlation_id().filter(|_| self.correlation_id.is_none())
             && let Some(metadata) = with_correlation_id(self.metadata.as_deref(), &id, usize::MAX)
@@ -132,13 +134,10 @@ impl NewMessage {
     }
 }
 
-fn unless_empty(extras: Extras) -> Option<Arc<Extras>> {
-    (extras != Extras::default()).then(|| Arc::new(extras))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::sync::Arc;
 
     use serde_json::json;
     use uuid::Uuid;
@@ -150,7 +149,7 @@ mod tests {
 
     const NOW: Timestamp = Timestamp::EPOCH;
     const ALWAYS_KEPT: &str =
-        "sender message_type content metadata priority expires_at max_retries ordering_key schedule";
+        "sender message_type content metadata priority expires_at max_retries ordering_key schedule tenant";
 
     /// A message in which every field is set.
     fn original() -> Message {
@@ -169,6 +168,7 @@ mod tests {
             replaces: Some(id(3)),
             topic_as_of: Some(1),
             erased_at: Some(NOW),
+            tenant: Some("acme".into()),
             backfill: true,
             ended_saga: Some(SagaId(Uuid::max())),
         };

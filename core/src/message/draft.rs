@@ -128,6 +128,7 @@ impl Draft {
             topic,
             ordering_key,
             keep_reply,
+            tenant,
         } = self.input;
 
         let mut validator = Validator { limits, now, errors: self.errors, expired: None };
@@ -141,6 +142,7 @@ impl Draft {
         let ordering_key =
             validator.ordering_key(ordering_key, deliver_at.is_some() || delay_seconds.is_some());
         let message_type = validator.message_type(message_type);
+        let tenant = validator.tenant(tenant);
         let content = validator.content(content, self.depth);
         let correlation_id = metadata.as_deref().and_then(|text| validator.metadata(text));
         let priority = validator.bounded_u8("/priority", priority, Priority::MAX);
@@ -186,7 +188,8 @@ impl Draft {
                     idempotency: None,
                     hold,
                     ordering_key,
-                    extras: keep_reply.unwrap_or(false).then(Extras::keeping_reply),
+                    extras: Extras { keep_reply: keep_reply.unwrap_or(false), tenant, ..Extras::default() }
+                        .unless_empty(),
                 };
                 Ok((message, validator.expired))
             }
@@ -203,6 +206,18 @@ impl Draft {
 #[must_use]
 pub fn is_ordering_key(key: &str) -> bool {
     (1..=MAX_ORDERING_KEY_CHARS).contains(&key.chars().count()) && !key.chars().any(char::is_control)
+}
+
+/// A tenant has the form of an ordering key.
+///
+/// # Errors
+/// What that form is.
+pub fn check_tenant(tenant: &str) -> Result<(), &'static str> {
+    if is_ordering_key(tenant) {
+        Ok(())
+    } else {
+        Err("must be 1 to 128 characters, none of them a control character")
+    }
 }
 
 /// Parses one member of the JSON object into its field.
@@ -227,6 +242,7 @@ fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), 
         topic,
         ordering_key,
         keep_reply,
+        tenant,
     } = input;
     let is_null = value == "null";
     let invalid = |detail: &str| FieldError::invalid(json::pointer(name), detail);
@@ -256,6 +272,7 @@ fn parse_field(input: &mut MessageInput, name: &str, value: &str) -> Result<(), 
         "check_after_seconds" => *check_after_seconds = integer()?,
         "topic" => *topic = string()?,
         "ordering_key" => *ordering_key = string()?,
+        "tenant" => *tenant = string()?,
         "keep_reply" => {
             *keep_reply = serde_json::from_str(value).map_err(|_| invalid("must be true or false"))?;
         }
@@ -323,6 +340,14 @@ impl Validator<'_> {
             self.reject("/ordering_key", detail);
         }
         Some(key.into())
+    }
+
+    fn tenant(&mut self, tenant: Option<String>) -> Option<Arc<str>> {
+        let tenant = tenant?;
+        if let Err(detail) = check_tenant(&tenant) {
+            self.reject("/tenant", detail);
+        }
+        Some(tenant.into())
     }
 
     fn message_type(&mut self, text: Option<String>) -> Option<Arc<str>> {

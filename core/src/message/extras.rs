@@ -47,6 +47,9 @@ pub struct Extras {
     /// The saga whose end this message announces. Needs the formats of version 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_saga: Option<SagaId>,
+    /// On whose behalf it is sent. Needs the formats of version 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Arc<str>>,
 }
 
 /// What the message of a saga carries.
@@ -76,6 +79,11 @@ impl Extras {
         Arc::new(Self { keep_reply: true, ..Self::default() })
     }
 
+    /// A message without any has no extras at all, so that version 0.2 can read it.
+    pub(super) fn unless_empty(self) -> Option<Arc<Self>> {
+        (self != Self::default()).then(|| Arc::new(self))
+    }
+
     /// The saga that has sent the message, for a step or at its end.
     #[must_use]
     pub fn saga_id(&self) -> Option<SagaId> {
@@ -92,8 +100,9 @@ impl Extras {
     /// Approximate length of their text.
     #[must_use]
     pub fn size_hint(&self) -> usize {
-        // Escapes can double the replies.
-        128 + self.saga.as_ref().map_or(0, |saga| 2 * saga.replies.len())
+        // Escapes can double a text.
+        let replies = self.saga.as_ref().map_or(0, |saga| saga.replies.len());
+        128 + 2 * (replies + self.tenant.as_deref().map_or(0, str::len))
     }
 
     /// The text that a store keeps.

@@ -25,6 +25,8 @@ pub struct Filter {
     pub managed: Option<Vec<ServiceName>>,
     /// Of this type.
     pub message_type: Option<Arc<str>>,
+    /// Of this tenant.
+    pub tenant: Option<Arc<str>>,
     /// With this correlation id in its metadata.
     pub correlation_id: Option<Arc<str>>,
     /// Accepted at or after.

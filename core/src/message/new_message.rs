@@ -90,7 +90,17 @@ impl NewMessage {
     #[must_use]
     pub fn may_start(&self, now: Timestamp) -> bool {
         let is_over = self.expires_at.is_some_and(|end| end <= now) || self.too_old_at <= now;
-        self.hold.is_none() && !is_over && self.due_at() <= now.max(self.created_at)
+        self.hold.is_none() && !is_over && !self.is_scheduled(now)
+    }
+
+    /// Whether its sender has scheduled it for a time after `now`.
+    pub fn is_scheduled(&self, now: Timestamp) -> bool {
+        self.due_at() > now.max(self.created_at)
+    }
+
+    /// On whose behalf it is sent.
+    pub fn tenant(&self) -> Option<&str> {
+        self.extras.as_ref()?.tenant.as_deref()
     }
 
     /// Whether it has a field that only the formats of version 0.3 can store.

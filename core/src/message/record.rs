@@ -66,6 +66,12 @@ impl Message {
         self.extras.as_ref().is_some_and(|extras| extras.keep_reply)
     }
 
+    /// On whose behalf it is sent.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.extras.as_ref()?.tenant.as_deref()
+    }
+
     /// Whether it stays the head of its ordering key as a dead letter.
     #[must_use]
     pub fn is_strict(&self) -> bool {

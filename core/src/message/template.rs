@@ -35,6 +35,8 @@ pub struct Template {
     pub ttl_s: Option<u64>,
     /// Whether the target's response is kept whole.
     pub keep_reply: bool,
+    /// Its tenant. Needs the formats of version 0.5.
+    pub tenant: Option<Arc<str>>,
 }
 
 impl From<NewMessage> for Template {
@@ -71,6 +73,7 @@ impl From<NewMessage> for Template {
             max_retries,
             ordering_key,
             ttl_s: expires_at.map(|end| end.since(created_at).as_secs()),
+            tenant: extras.as_ref().and_then(|extras| extras.tenant.clone()),
             keep_reply: extras.is_some_and(|extras| extras.keep_reply),
         }
     }
@@ -92,6 +95,7 @@ impl Template {
             ordering_key: None,
             ttl_s: None,
             keep_reply: false,
+            tenant: None,
         }
     }
 
@@ -136,7 +140,7 @@ impl Template {
             idempotency: None,
             hold: None,
             ordering_key: self.ordering_key.clone(),
-            extras: Some(Arc::new(extras)),
+            extras: Some(Arc::new(Extras { tenant: self.tenant.clone(), ..extras })),
         }
     }
 }

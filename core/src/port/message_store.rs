@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use uuid::Uuid;
 
+use super::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
 use crate::control::ArchiveRow;
 use crate::delivery::DeadReason;
+use crate::fairness::FlowSample;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use crate::time::Timestamp;
@@ -106,81 +108,6 @@ pub enum AcceptRefusal {
     NotReplaceable,
 }
 
-/// A bound of a target's backlog.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BacklogBound {
-    /// How many messages are open.
-    Count,
-    /// How many bytes they take.
-    Bytes,
-    /// How long the first deliverable message has been waiting for its turn.
-    Age,
-}
-
-impl std::fmt::Display for BacklogBound {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Count => "too many messages",
-            Self::Bytes => "too many bytes",
-            Self::Age => "its messages have waited too long",
-        })
-    }
-}
-
-/// How much may be open for each target; messages beyond that are refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BacklogLimits {
-    /// Most open messages; `u64::MAX` for no bound.
-    pub count: u64,
-    /// Most bytes of them ([`NewMessage::bytes`]); `u64::MAX` for no bound.
-    pub bytes: u64,
-    /// No more messages are accepted while one that is due has been waiting for this long. No bound if `None`.
-    pub age: Option<Duration>,
-}
-
-impl BacklogLimits {
-    /// No bound at all.
-    pub const NONE: Self = Self { count: u64::MAX, bytes: u64::MAX, age: None };
-
-    /// The limits for a sender. One that has little in the backlog gets half as much again, so that no other can shut it out.
-    #[must_use]
-    pub fn for_sender(self, is_light_sender: bool) -> Self {
-        if !is_light_sender {
-            return self;
-        }
-        let more = |limit: u64| limit.saturating_add(limit / 2);
-        Self { count: more(self.count), bytes: more(self.bytes), age: self.age }
-    }
-
-    /// The bound, if any, for which a target refuses one more message of `more` bytes. It has `depth` open messages of
-    /// `bytes` bytes together, and its first deliverable message has been waiting for `age`.
-    #[must_use]
-    pub fn exceeded_bound(
-        &self,
-        depth: u64,
-        bytes: u64,
-        more: u64,
-        age: Option<Duration>,
-    ) -> Option<BacklogBound> {
-        if depth >= self.count {
-            return Some(BacklogBound::Count);
-        }
-        // One message always fits.
-        if bytes > 0 && bytes.saturating_add(more) > self.bytes {
-            return Some(BacklogBound::Bytes);
-        }
-        let late = self.age.zip(age).is_some_and(|(limit, age)| age >= limit);
-        late.then_some(BacklogBound::Age)
-    }
-}
-
-impl Default for BacklogLimits {
-    /// 100,000 messages, 1 GiB, three days.
-    fn default() -> Self {
-        Self { count: 100_000, bytes: 1 << 30, age: Some(Duration::from_secs(3 * 24 * 3600)) }
-    }
-}
-
 /// The error message of a dead letter `backlog_full`.
 pub const BACKLOG_FULL_ERROR: &str = "the backlog of its target was full";
 
@@ -232,34 +159,6 @@ pub enum DeadLetterOutcome {
     Expired,
     /// No such message.
     NotFound,
-}
-
-/// A target's waiting messages, from counters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
-    /// Open messages: waiting, retrying or being delivered. Dead letters that block their ordering keys count, too.
-    pub depth: u64,
-    /// Bytes of their contents and metadata.
-    pub bytes: u64,
-    /// How many of them are claimed now.
-    pub in_flight: u64,
-    /// When the oldest open one was accepted.
-    pub oldest: Option<Timestamp>,
-    /// Accepted since the store was created.
-    pub accepted_total: u64,
-    /// Delivered since the store was created.
-    pub delivered_total: u64,
-    /// Dead letters now.
-    pub dead_letters: u64,
-}
-
-/// The part of a backlog that its senders have scheduled for later.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Scheduled {
-    /// How many messages.
-    pub count: u64,
-    /// Bytes of their contents and metadata.
-    pub bytes: u64,
 }
 
 /// What one sweep did.
@@ -444,8 +343,30 @@ pub trait MessageStore: Send + Sync + 'static {
     /// A target's backlog, from counters; may lag.
     async fn backlog(&self, target: &ServiceName) -> Result<Backlog, StoreError>;
 
-    /// Counts a target's messages whose `deliver_at` has not come yet. Reads all its messages that are not due; may lag.
-    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError>;
+    /// Counts a target's messages whose `deliver_at` has not come yet; may lag. Reads those or its other open messages, whichever
+    /// are fewer.
+    async fn scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError>;
+
+    /// The limit on the scheduled messages of each target. Without one, they count towards the limits of its backlog.
+    fn scheduled_limit(&self) -> Option<BacklogSize>;
+
+    /// The limits on all open messages of a target, up to which it takes one that is due. `limits` are those of its backlog.
+    async fn limits_with_scheduled(
+        &self,
+        target: &ServiceName,
+        limits: BacklogLimits,
+    ) -> Result<BacklogLimits, StoreError> {
+        match self.scheduled_limit() {
+            Some(_) => Ok(limits.plus(self.scheduled(target).await?)),
+            None => Ok(limits),
+        }
+    }
+
+    /// Counts a target's messages that are claimed, or could be claimed now; may lag.
+    async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError>;
+
+    /// Samples the messages that wait for a target; may lag.
+    async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError>;
 
     /// The backlogs of all targets that have one or had one; may lag.
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError>;

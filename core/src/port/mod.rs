@@ -2,6 +2,7 @@
 
 mod audit_log;
 mod backfills;
+mod backlog;
 mod backups;
 mod breaker;
 mod breaker_projection;
@@ -24,6 +25,7 @@ mod transactions;
 
 pub use audit_log::AuditLog;
 pub use backfills::{BackfillStore, HeldCopy, SubscriptionId};
+pub use backlog::{Backlog, BacklogBound, BacklogLimits, BacklogSize};
 pub use backups::{Backup, BackupError, BackupScope, Backups};
 pub use breaker::{BreakerPeers, BreakerView, LiveBreaker, PeerWindow};
 pub use breaker_projection::{BreakerProjection, BreakerSnapshot, ProjectionError};
@@ -44,9 +46,8 @@ pub use health::{
 pub use markers::{ControlReader, MarkerStatus, MarkerStore};
 pub use message_replicas::{MessageReplicas, NoReplicas};
 pub use message_store::{
-    AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, Backlog, BacklogBound, BacklogLimits,
-    CancelOutcome, Consistency, DeadLetterLimits, DeadLetterOutcome, Erasure, KeyUse, MessageStore,
-    RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, CancelOutcome, Consistency, DeadLetterLimits,
+    DeadLetterOutcome, Erasure, KeyUse, MessageStore, RetentionCutoff, RetryScope, StoreError, SweepReport,
 };
 pub use replicator::{Committed, Leadership, ProposeError, ReadError, Replicator, Stamper};
 pub use shared_cache::{CacheError, SharedCache, is_cacheable};

@@ -63,6 +63,15 @@ impl Definition {
         self.steps.iter().flat_map(|step| step.compensation.iter().chain([&step.action])).chain(&self.on_end)
     }
 
+    /// The same, to change them.
+    pub fn templates_mut(&mut self) -> impl Iterator<Item = &mut Template> {
+        let steps = self
+            .steps
+            .iter_mut()
+            .flat_map(|step| std::iter::once(&mut step.action).chain(&mut step.compensation));
+        steps.chain(&mut self.on_end)
+    }
+
     /// What is wrong with it, whatever is registered.
     #[must_use]
     pub fn check(&self) -> Vec<FieldError> {

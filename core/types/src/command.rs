@@ -28,12 +28,13 @@ commands! {
     health(url) = "health --url={}";
 
     messages_get(id) = "messages get {}";
-    messages_list(status, target, sender, message_type, correlation_id, ordering_key, since) =
-        "messages list --status={} --target={} --sender={} --type={} --correlation-id={} --ordering-key={} --since={}";
+    messages_list(status, target, sender, tenant, message_type, correlation_id, ordering_key, since) =
+        "messages list --status={} --target={} --sender={} --tenant={} --type={} --correlation-id={} --ordering-key={} --since={}";
     messages_of_key(target, key) = "messages list --target={} --ordering-key={}";
     messages_confirm(id) = "messages confirm {}";
     messages_discard(id) = "messages discard {}";
     messages_cancel(id) = "messages cancel {}";
+    messages_cancel_flow(service, sender, tenant, rate) = "messages cancel --service={} --sender={} --tenant={} --rate={}";
     messages_ack(id) = "messages ack {}";
     messages_nack(id, attempt) = "messages nack {} --attempt={}";
     messages_resend(id) = "messages resend {}";

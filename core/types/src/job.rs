@@ -48,6 +48,9 @@ pub struct JobFilter {
     /// Of this type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_type: Option<String>,
+    /// Of this tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default),
     /// `cancelled`, `expired` or `discarded`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -119,6 +119,11 @@ pub struct MessageInput {
     /// Keep the target's response, up to 64 KiB of text, as the message's `reply`. Not allowed with a topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_reply: Option<bool>,
+    /// On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one with many. A repeat with
+    /// the same idempotency key may have another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
+    pub tenant: Option<String>,
 }
 
 /// Where to ask a sender whether to deliver a message that it holds back.

@@ -68,6 +68,7 @@ impl MessageView<'_> {
             priority,
             max_retries,
             ordering_key,
+            tenant,
             keep_reply,
             saga,
             deliver_at,
@@ -131,6 +132,7 @@ impl MessageView<'_> {
             topic: None,
             ordering_key: ordering_key.as_deref().map(str::to_owned),
             keep_reply: keep_reply.then_some(true),
+            tenant: tenant.as_deref().map(str::to_owned),
         })
     }
 }

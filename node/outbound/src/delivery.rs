@@ -97,7 +97,7 @@ impl Delivery<'_> {
             content,
             metadata,
             ordering_key,
-            // The target gets the publication, the saga and the schedule, but not what only steers the hub.
+            // The target gets the tenant, the publication, the saga and the schedule, but not what only steers the hub.
             extras: _,
             // The caller has formatted these.
             id: _,
@@ -124,6 +124,10 @@ impl Delivery<'_> {
         if let Some(key) = ordering_key {
             body.push_str(r#","ordering_key":"#);
             push_json(&mut body, key);
+        }
+        if let Some(tenant) = self.message.tenant() {
+            body.push_str(r#","tenant":"#);
+            push_json(&mut body, tenant);
         }
         if let Some((topic, publication)) = self.message.publication() {
             let _ = write!(body, r#","topic":"{topic}","publication_id":"{publication}""#);
@@ -198,6 +202,9 @@ impl Delivery<'_> {
         }
         if let Some(key) = &self.message.ordering_key {
             add("ce-orderingkey", key);
+        }
+        if let Some(tenant) = self.message.tenant() {
+            add("ce-tenant", tenant);
         }
         if let Some((topic, publication)) = self.message.publication() {
             add("ce-topic", topic.as_str());

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hub_core::breaker;
+use hub_core::control::{Formats, State};
 use hub_core::history::HistoryLimit;
-use hub_core::port::{BacklogLimits, DeadLetterLimits};
+use hub_core::port::{BacklogLimits, BacklogSize, DeadLetterLimits};
 use hub_outbound::Proxies;
 use hub_storage::rabbitmq::Prefix;
 use hub_storage::sqlite::DiskLimit;
@@ -209,13 +210,18 @@ settings! {
         dead_letter_bytes: ByteSize = reload "4GiB",
         /// How long the record of what operators did is kept.
         audit_retention: Duration = reload "365d",
-        /// Limit on open messages for one target. Others get 429, unless their sender has few of them.
+        /// Limit on open messages for one target. Others get 429, unless their sender or tenant has few of them.
         backlog_limit: u64 = reload "100000",
         /// Limit on bytes of open messages for one target, content and metadata. Others get 429, as with `backlog_limit`.
         /// 0: no limit.
         backlog_bytes: ByteSize = reload "1GiB",
         /// Refuse new messages for a target (429) while one that is due has waited for this long. 0: no limit.
         backlog_age: Duration = reload "3d",
+        /// Limit on messages that are scheduled for later, for one target. 0: they count towards the limits of its backlog
+        /// instead. Empty: 1,000,000, but 0 in a cluster that was founded before version 0.5.
+        scheduled_limit: Option<u64> = reload "",
+        /// Limit on their bytes, while they have a `scheduled_limit`. 0: no limit.
+        scheduled_bytes: ByteSize = reload "2GiB",
         /// Take no new messages when less disk space than this is free. With PostgreSQL, the node still takes them, but lets
         /// other nodes lead.
         min_free_disk: ByteSize = reload "256MiB",
@@ -488,7 +494,20 @@ impl Messages {
             count: self.backlog_limit,
             bytes: if self.backlog_bytes.0 == 0 { u64::MAX } else { self.backlog_bytes.0 },
             age: (!self.backlog_age.is_zero()).then_some(self.backlog_age),
+            is_for_scheduled: false,
         }
+    }
+
+    /// The limit on each target's scheduled messages, if they have one of their own in this cluster.
+    #[must_use]
+    pub fn scheduled(&self, state: &State) -> Option<BacklogSize> {
+        const DEFAULT_LIMIT: u64 = 1_000_000;
+
+        // The disks of an older cluster were sized without this room.
+        let default = if state.founded_with >= Some(Formats::V0_5) { DEFAULT_LIMIT } else { 0 };
+        let count = self.scheduled_limit.unwrap_or(default);
+        let bytes = if self.scheduled_bytes.0 == 0 { u64::MAX } else { self.scheduled_bytes.0 };
+        (count > 0 && state.formats >= Formats::V0_5).then_some(BacklogSize { count, bytes })
     }
 
     /// Which dead letters are kept.

@@ -91,7 +91,9 @@ pub(crate) async fn open(
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
     };
-    let (service, store) = store_options(context, folder).build(ports);
+    let mut options = store_options(context, folder);
+    options.scheduled_limit = context.scheduled_limit(state.clone());
+    let (service, store) = options.build(ports);
     context.tasks.spawn_once(TASK, |tokens| async move {
         service.run(tokens.soft).await;
         Ok(())

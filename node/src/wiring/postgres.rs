@@ -66,7 +66,9 @@ pub(crate) async fn open(
         control: Some(Arc::new(LinearizableState { control: control.clone(), state: state.clone() })),
         metrics: postgres::Metrics::register(&context.registry).map_err(metrics_error)?,
     };
-    let (service, store) = options(context, url).build(ports).map_err(coded_error)?;
+    let mut options = options(context, url);
+    options.scheduled_limit = context.scheduled_limit(state.clone());
+    let (service, store) = options.build(ports).map_err(coded_error)?;
     context.tasks.spawn_once(task("message_store", OnCancel::Finish), |tokens| async move {
         Box::pin(service.run(tokens.soft)).await;
         Ok(())

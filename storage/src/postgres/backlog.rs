@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 
 use hub_core::id::ServiceName;
-use hub_core::port::{Backlog, Scheduled};
+use hub_core::port::Backlog;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 
@@ -43,12 +43,6 @@ macro_rules! sums {
 
 pub(super) const SUM_ALL: &str = sums!("");
 pub(super) const SUM_ONE: &str = sums!("WHERE b.target = $1");
-
-/// Looks up each priority, so that the index skips the messages that are due, and those behind the head of an ordering key.
-pub(super) const SCHEDULED: &str = "SELECT sum(x.count)::int8 AS count, coalesce(sum(x.bytes), 0)::int8 AS bytes \
-     FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (SELECT count(*), sum(d.bytes) AS bytes FROM deliveries d \
-      WHERE d.target = $1 AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' \
-      AND d.due > (SELECT hub_now()) AND d.due < '9999-01-01' AND d.status = 'pending') AS x";
 
 /// Merges shards that have not been used for a while.
 pub(super) const MERGE_SHARDS: &str = "WITH old AS (DELETE FROM backlog b WHERE b.slot <> 0 \
@@ -108,21 +102,6 @@ pub(super) async fn for_target(
     rows.first().map_or_else(|| Ok(Backlog::default()), read_backlog)
 }
 
-/// One target's messages that are scheduled for later.
-pub(super) async fn scheduled(
-    pool: &PoolHandle,
-    target: &ServiceName,
-    deadline: Instant,
-) -> Result<Scheduled, PgError> {
-    let query = || sqlx::query(SCHEDULED).bind(target.as_str().to_owned());
-    let rows = pool.read("counting scheduled messages", deadline, query).await?;
-    let Some(row) = rows.first() else { return Ok(Scheduled::default()) };
-    Ok(Scheduled {
-        count: row::get::<i64>(row, "count")?.cast_unsigned(),
-        bytes: row::get::<i64>(row, "bytes")?.cast_unsigned(),
-    })
-}
-
 /// All targets' counters.
 pub(super) async fn for_all_targets(
     pool: &PoolHandle,
@@ -133,7 +112,7 @@ pub(super) async fn for_all_targets(
 }
 
 fn read_backlog(row: &PgRow) -> Result<Backlog, PgError> {
-    let count = |column| row::get::<i64>(row, column).map(|count| u64::try_from(count).unwrap_or(0));
+    let count = |column| row::sum(row, column);
     let oldest = [row::optional_time(row, "oldest_waiting")?, row::optional_time(row, "oldest_claimed")?];
     Ok(Backlog {
         depth: count("depth")?,

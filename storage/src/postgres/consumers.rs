@@ -9,8 +9,8 @@ use hub_core::delivery::{Ack, LEASE_EXPIRED_ERROR, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{BlockedKey, BlockedKeyCount, Cursor, Page, Status, Summary};
 use hub_core::port::{
-    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, DeliveryQueue, FreeSlots, StoreError,
-    StoreListener, Take,
+    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, DeliveryQueue, FreeSlots, MessageStore,
+    StoreError, StoreListener, Take,
 };
 
 use super::error::PgError;
@@ -180,11 +180,22 @@ impl ConsumerQueue for Store {
         let limits = inner.options.backlog.get();
         let retry_after = inner.options.backlog_retry_after;
 
-        let bound = inner
-            .loads
-            .exceeded_bound(&inner.work, target, bytes, &limits, inner.ports.clock.now(), deadline)
-            .await;
-        let bound = bound.map_err(PgError::into_read_error)?;
+        let exceeded_bound = |limits| async move {
+            let bound = inner.loads.exceeded_bound(
+                &inner.work,
+                target,
+                bytes,
+                &limits,
+                inner.ports.clock.now(),
+                deadline,
+            );
+            bound.await.map_err(PgError::into_read_error)
+        };
+
+        if exceeded_bound(*limits).await?.is_none() {
+            return Ok(None);
+        }
+        let bound = exceeded_bound(self.limits_with_scheduled(target, *limits).await?).await?;
         Ok(bound.map(|bound| AcceptRefusal::BacklogFull { target: target.clone(), bound, retry_after }))
     }
 

@@ -12,13 +12,13 @@ use super::connector::Connector;
 use super::load::LoadTracker;
 use super::options::{Options, Ports};
 use super::pool_handle::PoolHandle;
-use super::promoter;
-use super::retention;
+use super::queue_reader::LaterRetries;
 use super::setup::default_deadline;
 use super::signals::Signals;
 use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
-use crate::fair_queue::SharedFairQueue;
+use super::{promoter, retention};
+use crate::fair_queues::FairQueues;
 
 pub(super) struct Inner {
     pub(super) options: Options,
@@ -37,7 +37,8 @@ pub(super) struct Inner {
     pub(super) promotions: UnboundedSender<promoter::Request>,
     pub(super) shards: CounterShards,
     pub(super) loads: LoadTracker,
-    pub(super) fair_queues: SharedFairQueue,
+    pub(super) fair_queues: FairQueues,
+    pub(super) later_retries: LaterRetries,
     pub(super) lease_scanner: LeaseScanner,
     pub(super) retention: retention::Progress,
 }

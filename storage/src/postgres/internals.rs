@@ -14,8 +14,8 @@ use super::pool::Pool;
 use super::session::{self, Purpose};
 use super::{
     archive, backfills, backlog, blocked_keys, claim, commands, consumers, dead_letter_groups,
-    dead_letter_retention, erasure, expedite, held, key_locks, list, load, outbox, promoter, record,
-    retention, settle, sweep, unpublished, write_blockers,
+    dead_letter_retention, erasure, expedite, held, key_locks, list, load, outbox, promoter, queue_reader,
+    record, retention, settle, sweep, unpublished, write_blockers,
 };
 use crate::listing::{ScanState, plan_scans};
 use crate::suite::RealClock;
@@ -33,7 +33,7 @@ pub fn session_settings() -> String {
 
 /// The statements that read large tables, each with a name.
 #[must_use]
-pub fn statements() -> [(&'static str, &'static str); 58] {
+pub fn statements() -> [(&'static str, &'static str); 62] {
     static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
     [
         ("promote", PROMOTE.as_str()),
@@ -80,7 +80,11 @@ pub fn statements() -> [(&'static str, &'static str); 58] {
         ("dead letter sizes", dead_letter_retention::SELECT_SIZES),
         ("drop old dead letters", dead_letter_retention::DROP_OLDER),
         ("drop dead letters of one", dead_letter_retention::DROP_UP_TO),
-        ("scheduled", backlog::SCHEDULED),
+        ("count due", queue_reader::COUNT_DUE.as_str()),
+        ("sum scheduled", queue_reader::SUM_SCHEDULED.as_str()),
+        ("subtract unscheduled", queue_reader::SUBTRACT_UNSCHEDULED.as_str()),
+        ("due times", queue_reader::DUE_TIMES.as_str()),
+        ("pick", queue_reader::PICK.as_str()),
         ("sizes", list::SELECT_SIZES),
         ("loads", load::TARGET_LOADS),
         ("end a hold", held::END_HOLD),
@@ -117,7 +121,11 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (dead_letter_retention::DROP_UP_TO.to_owned(), "endings_dead"),
         (key_locks::EXPIRE.to_owned(), "key_locks_end"),
         (blocked_keys::COUNT.to_owned(), "deliveries_head"),
-        (backlog::SCHEDULED.to_owned(), "deliveries_due"),
+        (queue_reader::COUNT_DUE.clone(), "deliveries_due"),
+        (queue_reader::SUM_SCHEDULED.clone(), "deliveries_due"),
+        (queue_reader::SUBTRACT_UNSCHEDULED.clone(), "deliveries_due"),
+        (queue_reader::DUE_TIMES.clone(), "deliveries_due"),
+        (queue_reader::PICK.clone(), "deliveries_due"),
         (claim::UNTRIED.to_owned(), "deliveries_due"),
         (promoter::statement(None, true), "deliveries_head"),
         (promoter::statement(None, true), "deliveries_behind"),

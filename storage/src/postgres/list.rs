@@ -207,6 +207,7 @@ fn push_conditions(scan: &IndexScan, filter: &Filter, query: &mut QueryBuilder<P
         ("m.target_service", filter.target.as_ref().map(|name| name.as_str().to_owned())),
         ("m.sender_service", filter.sender.as_ref().map(|name| name.as_str().to_owned())),
         ("m.message_type", message_type),
+        ("m.extras::json ->> 'tenant'", filter.tenant.as_deref().map(str::to_owned)),
         ("m.correlation_id", filter.correlation_id.as_deref().map(|id| text::escape(id).into_owned())),
     ];
     for (column, wanted) in texts {

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use hub_core::id::ServiceName;
-use hub_core::message::{NewMessage, QueueStats};
-use hub_core::port::{BacklogBound, BacklogLimits};
+use hub_core::message::NewMessage;
+use hub_core::port::{Backlog, BacklogBound, BacklogLimits, BacklogSize, Clock};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
@@ -15,14 +15,16 @@ use super::error::PgError;
 use super::pool_handle::PoolHandle;
 use super::row;
 
-/// A target counts as near its limit from this many tenths of it. Its counters are then read before more messages are
-/// accepted.
-const NEAR_LIMIT_TENTHS: u64 = 8;
+/// A target counts as near a limit once less than this fraction of it is free. Its counters are then read before more messages
+/// are accepted.
+const NEAR_LIMIT_DIVISOR: u64 = 5;
 /// The age of a target's first message is read again at the latest after this fraction of its limit, because another node may
 /// have released a claim on an older message.
 const AGE_RECHECK_DIVISOR: u32 = 8;
 
-const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes FROM backlog b GROUP BY b.target";
+const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
+     sum(b.in_flight)::int8 AS in_flight, sum(b.accepted_total)::int8 AS accepted_total, hub_millis(hub_now()) AS now \
+     FROM backlog b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
 pub(super) const TARGET_LOADS: &str = "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
       SELECT hub_millis(hub_now()) - hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) \
@@ -39,10 +41,18 @@ pub(super) struct Load {
 }
 
 impl Load {
-    fn add(&mut self, other: Self) {
+    pub(super) fn add(&mut self, other: Self) {
         self.depth += other.depth;
         self.bytes += other.bytes;
     }
+}
+
+/// The new messages for one target.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrivals {
+    pub(super) load: Load,
+    /// The lowest of their own limits.
+    pub(super) limit: BacklogSize,
 }
 
 /// The current load of a target, as read from the database.
@@ -55,12 +65,6 @@ pub(super) struct ExactLoad {
 }
 
 impl ExactLoad {
-    /// The messages that wait, if there are any.
-    fn queue_stats(&self, now: Timestamp) -> Option<QueueStats> {
-        let head_due_at = self.age.map_or(Timestamp::MAX, |age| now.minus(age));
-        (self.depth > 0).then_some(QueueStats { head_due_at, waiting: self.depth })
-    }
-
     /// Accepts one more message, or returns the limit that prevents it. Held messages do not count towards a backlog.
     pub(super) fn try_admit(&mut self, limits: &BacklogLimits, message: &NewMessage) -> Option<BacklogBound> {
         let more = message.bytes();
@@ -87,6 +91,8 @@ struct State {
     /// Before this time, no message of the target can have waited longer than `age_limit`.
     age_ok_until: HashMap<ServiceName, Timestamp>,
     age_limit: Option<Duration>,
+    /// The database's clock is at least this far ahead of the cluster's time, in milliseconds.
+    clock_lead: i64,
 }
 
 impl State {
@@ -110,21 +116,21 @@ impl LoadTracker {
     /// The targets that may reach a limit with `more`. Their loads must be [read](LoadTracker::read).
     pub(super) fn near_limit<'a>(
         &self,
-        more: &HashMap<&'a ServiceName, Load>,
+        more: &HashMap<&'a ServiceName, Arrivals>,
         limits: &BacklogLimits,
         now: Timestamp,
     ) -> BTreeSet<&'a ServiceName> {
         let mut state = self.state.lock();
         state.set_age_limit(limits.age);
-        let near = |estimate: i64, more: i64, bound: u64| {
+        let near = |estimate: i64, more: i64, own: u64, shared: u64| {
             let after = u64::try_from(estimate + more).unwrap_or(0);
-            after.saturating_mul(10) > bound.saturating_mul(NEAR_LIMIT_TENTHS)
+            after > own - own.min(shared).div_ceil(NEAR_LIMIT_DIVISOR)
         };
-        let is_near = |target: &ServiceName, more: Load| {
+        let is_near = |target: &ServiceName, Arrivals { load: more, limit }| {
             let estimate = state.estimates.get(target).copied().unwrap_or_default();
             let young = || state.age_ok_until.get(target).is_some_and(|until| now < *until);
-            near(estimate.depth, more.depth, limits.count)
-                || near(estimate.bytes, more.bytes, limits.bytes)
+            near(estimate.depth, more.depth, limit.count, limits.count)
+                || near(estimate.bytes, more.bytes, limit.bytes, limits.bytes)
                 || (limits.age.is_some() && estimate.depth > 0 && !young())
         };
         more.iter().filter(|(target, more)| is_near(target, **more)).map(|(target, _)| *target).collect()
@@ -163,7 +169,10 @@ impl LoadTracker {
         now: Timestamp,
         deadline: Instant,
     ) -> Result<Option<BacklogBound>, PgError> {
-        let more = HashMap::from([(target, Load { depth: 1, bytes: bytes.cast_signed() })]);
+        let more = HashMap::from([(
+            target,
+            Arrivals { load: Load { depth: 1, bytes: bytes.cast_signed() }, limit: limits.size() },
+        )]);
         let near = self.near_limit(&more, limits, now);
         if near.is_empty() {
             return Ok(None);
@@ -173,20 +182,18 @@ impl LoadTracker {
         Ok(limits.exceeded_bound(load.depth, load.bytes, bytes, None))
     }
 
-    /// Reads the queue statistics of these targets.
-    pub(super) async fn queue_stats(
-        &self,
-        pool: &PoolHandle,
-        targets: &[ServiceName],
-        now: Timestamp,
-        deadline: Instant,
-    ) -> Result<HashMap<ServiceName, QueueStats>, PgError> {
-        let loads = exact_loads(pool, targets, deadline).await?;
-        Ok(loads.into_iter().filter_map(|(target, load)| Some((target, load.queue_stats(now)?))).collect())
+    /// What the database's clock shows at least at this time of the cluster.
+    pub(super) fn database_time(&self, now: Timestamp) -> Timestamp {
+        Timestamp::from_millis(now.as_millis().saturating_add(self.state.lock().clock_lead))
     }
 
-    /// Reads all targets' counters.
-    pub(super) async fn refresh(&self, pool: &PoolHandle, deadline: Instant) -> Result<(), PgError> {
+    /// Reads all targets' counters, and returns those that a fair queue needs.
+    pub(super) async fn refresh(
+        &self,
+        pool: &PoolHandle,
+        clock: &dyn Clock,
+        deadline: Instant,
+    ) -> Result<HashMap<ServiceName, Backlog>, PgError> {
         self.state.lock().concurrent_changes.clear();
         let rows = pool.read("reading the backlogs", deadline, || sqlx::query(ALL_LOADS)).await?;
         let mut read = rows.iter().map(read_load).collect::<Result<HashMap<_, _>, _>>()?;
@@ -196,7 +203,11 @@ impl LoadTracker {
         }
         state.age_ok_until.retain(|target, _| read.contains_key(target));
         state.estimates = read;
-        Ok(())
+        if let Some(row) = rows.first() {
+            state.clock_lead = row::get::<i64>(row, "now")? - clock.now().as_millis();
+        }
+
+        rows.iter().map(read_counters).collect()
     }
 }
 
@@ -208,6 +219,17 @@ async fn exact_loads(
     let names: Vec<&str> = targets.into_iter().map(ServiceName::as_str).collect();
     let query = || sqlx::query(TARGET_LOADS).bind(names.clone());
     pool.read("reading backlogs", deadline, query).await?.iter().map(read_exact_load).collect()
+}
+
+fn read_counters(row: &PgRow) -> Result<(ServiceName, Backlog), PgError> {
+    let backlog = Backlog {
+        depth: row::sum(row, "depth")?,
+        bytes: row::sum(row, "bytes")?,
+        in_flight: row::sum(row, "in_flight")?,
+        accepted_total: row::sum(row, "accepted_total")?,
+        ..Backlog::default()
+    };
+    Ok((row::service(row, "target")?, backlog))
 }
 
 fn read_load(row: &PgRow) -> Result<(ServiceName, Load), PgError> {
@@ -240,7 +262,8 @@ mod tests {
         let target: ServiceName = "target".parse().unwrap();
         let limits = |age| BacklogLimits { age: Some(Duration::from_secs(age)), ..BacklogLimits::NONE };
         loads.add(&target, Load { depth: 1, bytes: 1 });
-        let more = HashMap::from([(&target, Load::default())]);
+        let more =
+            HashMap::from([(&target, Arrivals { load: Load::default(), limit: BacklogLimits::NONE.size() })]);
         assert_eq!(loads.near_limit(&more, &limits(60), now).len(), 1);
         loads.state.lock().age_ok_until.insert(target.clone(), now.plus(Duration::from_secs(60)));
         assert!(loads.near_limit(&more, &limits(60), now).is_empty());

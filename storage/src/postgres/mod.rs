@@ -48,6 +48,7 @@ mod pool_handle;
 mod position;
 mod probe;
 mod promoter;
+mod queue_reader;
 mod record;
 mod retention;
 mod row;

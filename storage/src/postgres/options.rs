@@ -17,6 +17,7 @@ use super::metrics::Metrics;
 use super::outbox_port::Outbox;
 use super::pool::Pool;
 use super::pool_handle::PoolHandle;
+use super::queue_reader::LaterRetries;
 use super::retention;
 use super::service::Service;
 use super::setup::SetupError;
@@ -24,8 +25,9 @@ use super::signals::Signals;
 use super::store::Store;
 use super::unpublished::Unpublished;
 use super::write_health::WriteHealth;
+use crate::ScheduledLimit;
 use crate::ServerUrl;
-use crate::fair_queue::SharedFairQueue;
+use crate::fair_queues::FairQueues;
 
 /// Settings of the store.
 #[derive(Clone, Debug)]
@@ -40,6 +42,8 @@ pub struct Options {
     pub flushers: u32,
     /// Limits on the open messages of each target; more are refused.
     pub backlog: Reloadable<BacklogLimits>,
+    /// The limit on its scheduled messages.
+    pub scheduled_limit: ScheduledLimit,
     /// How long a sender is told to wait when a backlog is full; default 5 s.
     pub backlog_retry_after: Duration,
 }
@@ -73,6 +77,7 @@ impl Options {
             connections: 16,
             flushers: 4,
             backlog: BacklogLimits::default().into(),
+            scheduled_limit: ScheduledLimit::default(),
             backlog_retry_after: Duration::from_secs(5),
         }
     }
@@ -104,7 +109,8 @@ impl Options {
             promotions,
             shards: CounterShards::new(first),
             loads: LoadTracker::default(),
-            fair_queues: SharedFairQueue::default(),
+            fair_queues: FairQueues::default(),
+            later_retries: LaterRetries::default(),
             lease_scanner: LeaseScanner::default(),
             retention: retention::Progress::default(),
             connector,

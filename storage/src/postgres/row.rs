@@ -90,6 +90,11 @@ pub(super) fn priority(row: &PgRow, column: &str) -> Result<Priority, PgError> {
         .ok_or_else(|| PgError::Corrupt(format!("column {column}: priority {value}")))
 }
 
+/// Reads a sum of counters; a negative one is 0.
+pub(super) fn sum(row: &PgRow, column: &str) -> Result<u64, PgError> {
+    Ok(u64::try_from(get::<i64>(row, column)?).unwrap_or(0))
+}
+
 /// Reads a number that is never negative.
 pub(super) fn count<T: TryFrom<i32>>(row: &PgRow, column: &str) -> Result<T, PgError> {
     let value: i32 = get(row, column)?;

@@ -3,21 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::id::ServiceName;
 use hub_core::port::StoreError;
 use sqlx::Row as _;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::accept;
 use super::backlog::MERGE_SHARDS;
-use super::claim;
 use super::inner::Inner;
-use super::settle;
 use super::setup::{CAN_CREATE_PARTITIONS, MAKE_UPCOMING_PARTITIONS, PARTITION_DAYS_AHEAD};
 use super::signals::UnusedClaim;
-use super::{promoter, unpublished, write_blockers, write_health};
+use super::{accept, claim, promoter, settle, unpublished, write_blockers, write_health};
 
 /// Interval between reads of the backlogs.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +54,6 @@ impl Service {
         }
         flushers.close();
         inner.signals.start();
-        inner.fair_queues.enable(inner.ports.clock.now());
         let work = async {
             tokio::join!(
                 poll_backlogs(&inner),
@@ -100,15 +95,22 @@ fn throttle_delay(inner: &Inner, started: Instant) -> Duration {
 async fn poll_backlogs(inner: &Inner) {
     loop {
         let started = inner.ports.clock.instant();
-        if let Err(error) = inner.loads.refresh(&inner.reads, inner.default_deadline()).await {
-            tracing::debug!(%error, "the backlogs could not be read");
+        let backlogs = inner.loads.refresh(&inner.reads, &*inner.ports.clock, inner.default_deadline()).await;
+        let min_delay = BACKLOG_POLL_INTERVAL.max(throttle_delay(inner, started));
+
+        match backlogs {
+            Ok(backlogs) => {
+                let options = &inner.options;
+                inner
+                    .fair_queues
+                    .measure(inner, backlogs, *options.backlog.get(), options.scheduled_limit.get())
+                    .await;
+            }
+            Err(error) => tracing::debug!(%error, "the backlogs could not be read"),
         }
-        let clock = &*inner.ports.clock;
-        let read_stats = |targets: Vec<ServiceName>| async move {
-            inner.loads.queue_stats(&inner.reads, &targets, clock.now(), inner.default_deadline()).await
-        };
-        inner.fair_queues.measure(clock, read_stats).await;
-        tokio::time::sleep(BACKLOG_POLL_INTERVAL.max(throttle_delay(inner, started))).await;
+
+        // Only a measurement shows what other nodes have scheduled, so a slow one delays the next less.
+        tokio::time::sleep(min_delay.max(throttle_delay(inner, started) / 4)).await;
     }
 }
 

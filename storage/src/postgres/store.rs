@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hub_core::control::ArchiveRow;
 use hub_core::delivery::Settlement;
+use hub_core::fairness::FlowSample;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{
     Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, CancelOutcome, Claimed, Consistency, DeadLetterOutcome,
-    DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore, QueueSignal,
-    RetentionCutoff, RetryScope, Scheduled, StoreError, SweepReport, TransactionStore,
+    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogSize, CancelOutcome, Claimed, Consistency,
+    DeadLetterOutcome, DeliveryQueue, Erasure, FreeSlots, HeldMessage, HoldResolution, KeyUse, MessageStore,
+    QueueSignal, RetentionCutoff, RetryScope, StoreError, SweepReport, TransactionStore,
 };
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -26,6 +27,7 @@ use super::{
     accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, erasure, expedite,
     held, list, markers, record, settle, sweep,
 };
+use crate::queue_reader::QueueReader;
 use crate::rabbitmq::{OutboxStore, RowClaimRequest};
 
 /// The store and delivery queue of this node; cheap to clone. Accepting messages and signals require its
@@ -182,10 +184,21 @@ impl MessageStore for Store {
         list::key_places(&self.inner, ids, deadline).await.map_err(PgError::into_read_error)
     }
 
-    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
-        backlog::scheduled(&self.inner.reads, target, self.inner.default_deadline())
-            .await
-            .map_err(PgError::into_read_error)
+    async fn scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError> {
+        self.inner.count_scheduled(target).await
+    }
+
+    fn scheduled_limit(&self) -> Option<BacklogSize> {
+        self.inner.options.scheduled_limit.get()
+    }
+
+    async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
+        self.inner.count_due(target).await
+    }
+
+    async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
+        let waiting = self.backlog(target).await?.waiting(self.scheduled(target).await?);
+        self.inner.sample(target, waiting).await
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {

@@ -8,15 +8,16 @@ use hub_core::control::Formats;
 use hub_core::delivery::{Claim, LEASE_GRACE_PERIOD};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
-use hub_core::port::{Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
+use hub_core::port::{BacklogLimits, Claimed, DeliverySlots, QueueSignal, Stamper, StoreListener, Submitted};
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::apply::{Effects, Grant};
-use super::command::{Command, Item};
-use crate::fair_queue::SharedFairQueue;
+use super::command::{Command, Insert, Item};
+use crate::ScheduledLimit;
+use crate::fair_queues::FairQueues;
 use crate::freeze::FreezeDetector;
 
 /// The link between the stamper (before an entry is proposed), the state machine (when it is applied) and the queue.
@@ -24,7 +25,8 @@ pub struct Feed {
     node: NodeId,
     slots: Arc<dyn DeliverySlots>,
     state: Mutex<State>,
-    fair_queue: SharedFairQueue,
+    pub(super) fair_queues: FairQueues,
+    scheduled_limit: OnceLock<ScheduledLimit>,
     signal_ready: Notify,
     unused_ready: Notify,
     listener: OnceLock<Arc<dyn StoreListener>>,
@@ -117,12 +119,13 @@ impl Feed {
     /// Creates the feed of `node`; `slots` decide which messages may start immediately.
     #[must_use]
     pub fn new(node: NodeId, slots: Arc<dyn DeliverySlots>) -> Arc<Self> {
-        let (state, fair_queue) = Default::default();
+        let (state, fair_queues) = Default::default();
         Arc::new(Self {
             node,
             slots,
             state,
-            fair_queue,
+            fair_queues,
+            scheduled_limit: OnceLock::new(),
             signal_ready: Notify::new(),
             unused_ready: Notify::new(),
             listener: OnceLock::new(),
@@ -146,14 +149,13 @@ impl Feed {
         self.formats.get_or_init(|| formats);
     }
 
+    pub(super) fn watch_scheduled_limit(&self, limit: ScheduledLimit) {
+        self.scheduled_limit.get_or_init(|| limit);
+    }
+
     /// The delivery slots of this node.
     pub(super) fn slots(&self) -> &dyn DeliverySlots {
         &*self.slots
-    }
-
-    /// The fair queue of the targets, while this node leads.
-    pub(super) const fn fair_queue(&self) -> &SharedFairQueue {
-        &self.fair_queue
     }
 
     /// Publishes the effects of a batch. Call this once the batch is applied.
@@ -292,7 +294,24 @@ impl Feed {
         }
     }
 
-    fn stamp_one(&self, term: u64, now: Timestamp, item: &mut Item) {
+    /// Gives their own limits to the messages that have other room than the backlog's.
+    fn stamp_limits(&self, now: Timestamp, formats: Formats, insert: &mut Insert) {
+        let scheduled_limit = self.scheduled_limit.get().and_then(ScheduledLimit::get);
+        let shared = insert.limits;
+        let mut are_all_light = true;
+
+        for item in &mut insert.items {
+            let own = self.fair_queues.admit(&item.message, shared, scheduled_limit, now);
+            are_all_light &= own.count > shared.count;
+            item.limits =
+                (formats >= Formats::V0_5 && own != shared && shared != BacklogLimits::NONE).then_some(own);
+        }
+
+        // Earlier formats have only one flag for the whole command.
+        insert.extra_headroom = are_all_light && (Formats::V0_2..Formats::V0_5).contains(&formats);
+    }
+
+    fn stamp_one(&self, term: u64, now: Timestamp, formats: Formats, item: &mut Item) {
         let message = &item.message;
         (item.claim, item.virtual_time) = (None, None);
         if !message.may_start(now) || self.state.lock().reserved.contains_key(&message.id) {
@@ -302,7 +321,11 @@ impl Feed {
         let lease =
             message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target, message.bytes()));
         let Some(lease) = lease.flatten() else {
-            item.virtual_time = self.fair_queue.assign_virtual_time(message, now);
+            // Version 0.1 cannot read virtual times.
+            if formats >= Formats::V0_2 {
+                item.virtual_time =
+                    self.fair_queues.virtual_time(message, message.due_at(), formats >= Formats::V0_5);
+            }
             return;
         };
         let reservation = Reservation { term, target: message.target.clone(), holds_slot: true };
@@ -414,12 +437,12 @@ impl Stamper<Command> for Feed {
     }
 
     fn stamp(&self, term: u64, now: Timestamp, proposals: &mut [Submitted<Command>]) {
+        let formats = self.formats.get().map(|formats| formats()).unwrap_or_default();
         for proposal in proposals {
             if let Command::Insert(insert) = &mut proposal.command {
-                insert.extra_headroom =
-                    insert.items.iter().all(|item| self.fair_queue.is_light_sender(&item.message));
+                self.stamp_limits(now, formats, insert);
                 for item in &mut insert.items {
-                    self.stamp_one(term, now, item);
+                    self.stamp_one(term, now, formats, item);
                 }
             }
         }

@@ -15,16 +15,14 @@ use std::time::Duration;
 
 use hub_core::codec::Command as _;
 use hub_core::id::{MessageId, NodeId, ServiceName};
-use hub_core::message::{Message, QueueStats, Record, Summary};
-use hub_core::port::{AppliedMark, Checkpoint, Entry};
+use hub_core::message::{Message, Record, Summary};
+use hub_core::port::{AppliedMark, Backlog, BacklogSize, Checkpoint, Entry};
 use hub_core::replica::ReplicaHash;
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::apply::{
-    self, BacklogSize, CacheLimits, Effects, MachineState, MessageLocations, WorkingSet, initial_summary,
-};
+use super::apply::{self, CacheLimits, Effects, MachineState, MessageLocations, WorkingSet, initial_summary};
 use super::changes::ChangeSet;
 use super::command::{Command, Reply};
 use super::damaged::DamagedMessages;
@@ -32,13 +30,12 @@ use super::error::DbError;
 use super::idempotency::IdempotencyIndex;
 use super::recount::recount;
 use super::spool::Spool;
-use super::table;
 use super::table::idempotency::{KeyRow, ScopedKey};
 use super::table::retention::Retention;
 use super::vacuum::{FreeBytes, Vacuum};
 use super::wal_checkpoint::WalCheckpointer;
 use super::write_connection::{PendingCommit, Session, SessionGuard, WriteConnection};
-use super::{column, database, record};
+use super::{column, database, record, table};
 
 /// How long a transaction may stay open, in the time of the entries. Each commit rewrites about a dozen pages that every message
 /// changes, so fewer commits save most of the disk writes. A crash costs no more than applying the entries again.
@@ -204,17 +201,15 @@ impl Writer {
         Ok(state)
     }
 
-    /// How many messages for a target are waiting without a claim, and since when; `None` if there are none.
-    pub(super) async fn queue_stats(&self, target: &ServiceName) -> Result<Option<QueueStats>, DbError> {
-        if !self.has_waiting(target).await {
-            return Ok(None);
-        }
-        let mut state = self.lock().await?;
-        let State { connection, machine, set, .. } = &mut *state;
-        let counters = machine.backlog.get(target).copied().unwrap_or_default();
-        let waiting = counters.depth.saturating_sub(counters.in_flight);
-        let head_due_at = machine.first_due(connection, set, target).await?;
-        Ok(Some(QueueStats { head_due_at: head_due_at.unwrap_or(Timestamp::MAX), waiting }))
+    /// The counters of all targets. Forces no commit.
+    pub(super) async fn counters(&self) -> Result<HashMap<ServiceName, Backlog>, DbError> {
+        let state = self.lock().await?;
+        Ok(state
+            .machine
+            .backlog
+            .iter()
+            .map(|(target, counters)| (target.clone(), counters.backlog()))
+            .collect())
     }
 
     /// What counts towards the limits of a target's backlog. Forces no commit.

@@ -54,6 +54,7 @@ pub fn full_message(id: MessageId, sender: ServiceName, target: ServiceName, now
             topic_as_of: Some(now.as_millis()),
             backfill: true,
             erased_at: None,
+            tenant: Some("tenant".into()),
             ended_saga: Some(SagaId(id.0)),
             topic: Some(sender),
             publication_id: Some(id),

@@ -1,10 +1,14 @@
-//! Fairness between the senders of one target.
+//! Fairness between the flows of one target, and the room of its scheduled messages.
 
 use std::time::Duration;
 
-use hub_core::port::{AcceptMode, AcceptRefusal, Clock};
+use hub_core::message::{Filter, HoldKind, NewMessage};
+use hub_core::port::{AcceptMode, AcceptRefusal, BacklogBound, Clock};
 
-use super::{CaseResult, Failure, Harness, MAX_BACKLOG, ensure, ensure_eq};
+use super::fixtures::service;
+use super::{CaseResult, Failure, Harness, MAX_BACKLOG, MAX_SCHEDULED, ensure, ensure_eq};
+
+const DELAY: Duration = Duration::from_secs(60);
 
 /// This does not apply to a broker, which delivers what it already holds in the order of arrival.
 pub(super) async fn many_do_not_hold_up_few(harness: &Harness) -> CaseResult {
@@ -37,5 +41,93 @@ pub(super) async fn many_do_not_hold_up_few(harness: &Harness) -> CaseResult {
     let first = harness.claim("target", 4).await?.into_iter().map(|one| one.message.id);
     let found: Vec<_> = first.filter(|id| calm.contains(id)).collect();
     ensure_eq!(found, calm, "the calm sender's messages among the first four");
+    Ok(())
+}
+
+fn of_tenant(harness: &Harness, number: u64, tenant: &str) -> Result<NewMessage, Failure> {
+    let mut message = harness.message(number, "shop", "target")?;
+    message.extras_mut().tenant = Some(tenant.into());
+    Ok(message)
+}
+
+/// Schedules one message more than the limit allows, all for the same time.
+async fn fill_scheduled(harness: &Harness) -> CaseResult {
+    let deliver_at = Some(harness.now().plus(DELAY));
+    let flood = (0..=MAX_SCHEDULED)
+        .map(|number| Ok(NewMessage { deliver_at, ..of_tenant(harness, number, "flood")? }));
+
+    let mut results = harness.accept_all(flood.collect::<Result<_, Failure>>()?, AcceptMode::Each).await?;
+    results.retain(Result::is_err);
+    ensure!(
+        matches!(results[..], [Err(AcceptRefusal::BacklogFull { bound: BacklogBound::Scheduled, .. })]),
+        "refused: {results:?}"
+    );
+    Ok(())
+}
+
+pub(super) async fn scheduled_messages_have_their_own_limit_and_are_not_due(harness: &Harness) -> CaseResult {
+    let target = service("target")?;
+    fill_scheduled(harness).await?;
+
+    for number in 0..7 {
+        let ordering_key = (number < 3).then(|| "key".into());
+        harness.accept(NewMessage { ordering_key, ..of_tenant(harness, 1_000 + number, "flood")? }).await?;
+    }
+    ensure_eq!(harness.claim("target", 2).await?.len(), 2, "claimed");
+
+    ensure_eq!(harness.store.scheduled(&target).await?.count, MAX_SCHEDULED, "scheduled");
+    ensure_eq!(harness.store.count_due(&target).await?, 5, "claimed, or due and not behind a key's head");
+    let flows = harness.store.sample_flows(&target).await?.largest_flows();
+    let flows: Vec<_> = flows.iter().map(|(flow, count)| (flow.tenant.as_deref(), *count)).collect();
+    ensure_eq!(flows, [(Some("flood"), 5)], "neither claimed nor scheduled");
+    Ok(())
+}
+
+/// The store has not seen this flood join the queue, as after a restart.
+pub(super) async fn small_tenants_pass_a_flood_that_has_become_due_at_once(harness: &Harness) -> CaseResult {
+    if harness.has_broker {
+        return Ok(());
+    }
+    fill_scheduled(harness).await?;
+    harness.advance(DELAY * 2).await?;
+
+    // The flood is refused once the store has measured it. A held message takes no room while it asks.
+    let deadline = harness.deadline();
+    for number in 1_000.. {
+        let hold = Some(HoldKind::Sender { path: "/check".into(), check_at: harness.now().plus(DELAY) });
+        let probe = NewMessage { hold, ..of_tenant(harness, number, "flood")? };
+        if harness.accept_all(vec![probe], AcceptMode::Each).await?.iter().all(Result::is_err) {
+            break;
+        }
+        ensure!(harness.clock.instant() < deadline, "the flood is never refused");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    let plain = harness.accept(of_tenant(harness, 500, "plain")?).await?.id;
+    ensure_eq!(harness.claim_one("target").await?.message.id, plain, "the first message");
+
+    let mut keyed = Vec::new();
+    for number in [501, 502] {
+        let message = NewMessage { ordering_key: Some("key".into()), ..of_tenant(harness, number, "keyed")? };
+        keyed.push(harness.accept(message).await?.id);
+    }
+    for id in keyed {
+        let claimed = harness.claim_one("target").await?;
+        ensure_eq!(claimed.message.id, id, "the next message of the key");
+        harness.deliver(&claimed).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn lists_filter_by_tenant(harness: &Harness) -> CaseResult {
+    const TENANT: &str = r#"M\"ü%'"#;
+    let wanted = harness.accept(of_tenant(harness, 1, TENANT)?).await?.id;
+    harness.accept(of_tenant(harness, 2, "M")?).await?;
+    harness.accept(harness.message(3, "shop", "target")?).await?;
+    harness.get(wanted).await?;
+
+    let page =
+        harness.store.list(&Filter { tenant: Some(TENANT.into()), ..Filter::default() }, None, 10).await?;
+    ensure_eq!(Vec::from_iter(page.items.iter().map(|record| record.message.id)), [wanted], "listed");
     Ok(())
 }

@@ -38,12 +38,14 @@ pub use archive::ended_transaction;
 pub use every_field::{check_every_field, full_message};
 pub use fixtures::{ManualClock, RealClock, SequentialIds, TestSlots, plain_message};
 use hub_core::port::{
-    AuditLog, BackfillStore, BacklogLimits, ConsumerQueue, DeliveryQueue, MessageStore, StoreError,
-    TransactionStore,
+    AuditLog, BackfillStore, BacklogLimits, BacklogSize, ConsumerQueue, DeliveryQueue, MessageStore,
+    StoreError, TransactionStore,
 };
 use hub_core::time::Timestamp;
 pub use local::{LocalReplicator, store_ports};
 pub use postgres_clock::{INSTALL_MANUAL_CLOCK, database_clock_hook, make_partitions};
+
+use crate::ScheduledLimit;
 
 /// A store under test, and everything that it depends on.
 pub struct Harness {
@@ -77,10 +79,21 @@ pub type ClockHookFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Sen
 
 /// Maximum number of open messages of a target in the store under test.
 pub const MAX_BACKLOG: u64 = 40;
+/// The number of scheduled messages that a store under test takes for one target.
+const MAX_SCHEDULED: u64 = 300;
+
+/// That limit, for the options of the store.
+pub fn scheduled_limit() -> ScheduledLimit {
+    ScheduledLimit::new(|| Some(BacklogSize { count: MAX_SCHEDULED, bytes: BACKLOG.bytes }))
+}
 
 /// The backlog limits of the store under test.
-pub const BACKLOG: BacklogLimits =
-    BacklogLimits { count: MAX_BACKLOG, bytes: 24 << 20, age: Some(Duration::from_secs(60 * 24 * 3600)) };
+pub const BACKLOG: BacklogLimits = BacklogLimits {
+    count: MAX_BACKLOG,
+    bytes: 24 << 20,
+    age: Some(Duration::from_secs(60 * 24 * 3600)),
+    is_for_scheduled: false,
+};
 
 /// Maximum number of cases at a time, each on its own harness, if the store is a server. The cases mostly wait for it.
 pub const MAX_CONCURRENT_CASES: usize = 2;
@@ -204,6 +217,9 @@ pub fn cases() -> Vec<Case> {
         blocked_keys::after_a_late_ack_the_key_waits_no_longer_than_the_lease,
         blocked_keys::blocked_keys_are_listed_with_their_causes,
         fairness::many_do_not_hold_up_few,
+        fairness::small_tenants_pass_a_flood_that_has_become_due_at_once,
+        fairness::scheduled_messages_have_their_own_limit_and_are_not_due,
+        fairness::lists_filter_by_tenant,
         operator::cancels_what_waits,
         operator::cancels_with_doubt,
         operator::replays_a_dead_letter,

@@ -7,7 +7,7 @@ use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settl
 use hub_core::hash::StableHash;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, NewMessage, Priority, Status};
-use hub_core::port::{AcceptMode, AckOutcome, Claimed, HoldResolution, Scheduled};
+use hub_core::port::{AcceptMode, AckOutcome, BacklogSize, Claimed, HoldResolution};
 
 use super::fixtures::{MAX_AGE, service};
 use super::{CaseResult, Failure, Harness, ensure, ensure_eq};
@@ -102,7 +102,7 @@ pub(super) async fn a_message_behind_has_no_due_time_anywhere(harness: &Harness)
         "its state"
     );
     ensure_eq!(harness.backlog(TARGET).await?.depth, 2, "the backlog");
-    ensure_eq!(harness.store.scheduled(&service(TARGET)?).await?, Scheduled::default(), "scheduled");
+    ensure_eq!(harness.store.scheduled(&service(TARGET)?).await?, BacklogSize::default(), "scheduled");
     ensure_eq!(harness.store.head_wait_times().await?, [], "waiting times");
     ensure_eq!(harness.consumers.due_targets().await?, [], "due targets");
     let (_, next) = harness.queue.due().await?;

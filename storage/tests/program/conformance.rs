@@ -25,6 +25,7 @@ async fn with_harness(formats: Formats, case: impl AsyncFnOnce(&Harness) -> Case
     let replicator = LocalReplicator::new(machine, NodeId(1), feed.clone(), clock.clone());
     let mut options = StoreOptions::new(folder.path().to_owned());
     options.backlog = BACKLOG.into();
+    options.scheduled_limit = hub_storage::suite::scheduled_limit();
     options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
     let ports = store_ports(Arc::new(replicator), reader, feed, clock.clone());
     let (service, store) = options.build(StorePorts { formats: Arc::new(move || formats), ..ports });

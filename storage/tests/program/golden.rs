@@ -8,16 +8,15 @@ use bytes::{Bytes, BytesMut};
 use hub_core::audit::Record;
 use hub_core::codec::{Command as _, Decoded, Envelope, Reply as _};
 use hub_core::control::ArchiveRow;
-use hub_core::delivery::Ack;
-use hub_core::delivery::{AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
+use hub_core::delivery::{Ack, AttemptOutcome, Claim, DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, RequestId};
-use hub_core::message::Extras;
-use hub_core::message::{Attempt, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
-use hub_core::port::{
-    AcceptRefusal, Accepted, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome, FreeSlots,
-    SweepReport,
+use hub_core::message::{
+    Attempt, Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status,
 };
-use hub_core::port::{AckOutcome, Erasure, Take};
+use hub_core::port::{
+    AcceptRefusal, Accepted, AckOutcome, BacklogBound, BacklogLimits, CancelOutcome, DeadLetterOutcome,
+    Erasure, FreeSlots, SweepReport, Take,
+};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use hub_storage::sqlite::command::{
@@ -143,7 +142,7 @@ fn held() -> Insert {
         minimal_message(),
         NewMessage { hold: sender, id: id(3), ..minimal_message() },
     ];
-    let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: None };
+    let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: None, is_for_scheduled: false };
     Insert::new(messages.map(Item::from).into(), false, limits)
 }
 
@@ -167,6 +166,14 @@ fn with_key_and_extras() -> Insert {
     insert
 }
 
+fn with_own_limits() -> Insert {
+    let mut insert = with_key_and_extras();
+    insert.items[0].message.extras_mut().tenant = Some("äcme".into());
+    insert.items[1].limits =
+        Some(BacklogLimits { count: 7, bytes: 9, is_for_scheduled: true, ..insert.limits });
+    insert
+}
+
 fn with_held_copy() -> Insert {
     let mut insert = with_key_and_extras();
     insert.items[0].message.hold = Some(HoldKind::Backfill);
@@ -182,7 +189,12 @@ fn settlements_v2() -> Vec<Settlement> {
 
 fn commands() -> Vec<(&'static str, Command)> {
     let items = vec![Item { claim: Some(claim(1)), ..message().into() }, Item::from(minimal_message())];
-    let limits = BacklogLimits { count: 100_000, bytes: 1 << 30, age: Some(Duration::from_secs(9)) };
+    let limits = BacklogLimits {
+        count: 100_000,
+        bytes: 1 << 30,
+        age: Some(Duration::from_secs(9)),
+        is_for_scheduled: false,
+    };
     let insert = Insert::new(items, true, limits);
     let want = FreeSlots::new("world".parse().unwrap(), 50, Duration::from_secs(20));
     let take = Take { target: want.target.clone(), count: 100, max_bytes: 16 << 20, lease: want.lease };
@@ -250,6 +262,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("record_copy", Command::RecordCopy { publication: id(1), subscriber: "stock".parse().unwrap() }),
         ("insert_held_copy", Command::Insert(with_held_copy())),
+        ("insert_v6", Command::Insert(with_own_limits())),
         ("extend_leases", Command::ExtendLeases(Duration::from_secs(10))),
         (
             "ack_v2",
@@ -295,6 +308,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("skipped", Reply::Skipped),
         ("inserted", Reply::Inserted(inserted)),
         ("inserted_full", Reply::Inserted(vec![full(BacklogBound::Bytes), full(BacklogBound::Age)])),
+        ("inserted_scheduled_full", Reply::Inserted(vec![full(BacklogBound::Scheduled)])),
         ("cancelled", Reply::Cancelled(CancelOutcome::Cancelled { may_have_arrived: true })),
         ("cancel_conflict", Reply::Cancelled(CancelOutcome::Conflict(Status::Delivering))),
         ("cancel_missing", Reply::Cancelled(CancelOutcome::NotFound)),

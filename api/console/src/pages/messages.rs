@@ -13,15 +13,15 @@ use crate::advice::advise;
 use crate::api::Problem;
 use crate::correction::correction;
 use crate::page::Page;
-
 use crate::query::Params;
 use crate::request::PageRequest;
 
 /// The parameters of the API that the page offers.
-pub(crate) const FILTER: [&str; 7] = [
+pub(crate) const FILTER: [&str; 8] = [
     "status",
     "target_service",
     "sender_service",
+    "tenant",
     "message_type",
     "correlation_id",
     "ordering_key",
@@ -34,10 +34,11 @@ pub(crate) async fn list(request: PageRequest) -> Result<Page, Problem> {
     let extra: Vec<(&str, &str)> = since.iter().map(|since| ("created_after", since.as_str())).collect();
     let (page, _) =
         listed(&request, ("messages.html", "Messages"), "/api/v1/messages", &FILTER, &extra).await?;
-    let [status, target, sender, message_type, correlation_id, key, history] =
+    let [status, target, sender, tenant, message_type, correlation_id, key, history] =
         FILTER.map(|name| request.query().text(name));
     let age = if since.is_some() { request.query().text("since") } else { "" };
-    let mut command = command::messages_list(status, target, sender, message_type, correlation_id, key, age);
+    let mut command =
+        command::messages_list(status, target, sender, tenant, message_type, correlation_id, key, age);
     if history == "true" {
         command.push_str(" --history");
     }

@@ -68,10 +68,11 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
     let service = service.map(|response| response.body).unwrap_or_default();
     let retrying = format!("/api/v1/messages?target_service={part}&status=retrying");
     let keys = format!("{api_path}/blocked-keys");
-    let (retrying, keys) = if backlog["depth"].as_u64() > Some(0) {
-        try_join!(request.get_optional(&retrying), request.get_optional(&keys))?
+    let flows = format!("{api_path}/flows");
+    let (retrying, keys, flows) = if backlog["depth"].as_u64() > Some(0) {
+        try_join!(request.get_optional(&retrying), request.get_optional(&keys), request.get_optional(&flows))?
     } else {
-        (Json::Null, Json::Null)
+        (Json::Null, Json::Null, Json::Null)
     };
     // Behind an open breaker, none of the newest messages has been tried.
     let failed = last_failed_message(&request, [&recent, &retrying]).await?;
@@ -104,6 +105,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             settings,
             stats,
             keys => Value::from_serialize(keys),
+            largest_flows => Value::from_serialize(flows),
             lags,
             rule => Value::from_serialize(rule),
             advice => failed.as_ref().and_then(advise),

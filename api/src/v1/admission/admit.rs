@@ -17,7 +17,7 @@ use hub_core::trace::from_request_headers;
 use hub_core::transaction::TransactionId;
 
 use super::attach::{bind_to_transaction, scope_key_to_transaction};
-use crate::extract::{Caller, Trace, fingerprint};
+use crate::extract::{Caller, Trace, fingerprint, without_tenants};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
@@ -204,14 +204,14 @@ impl<'a> Admission<'a> {
             .check_allowing_expired(&options.limits, entry, self.caller.0.service.as_ref())
             .map_err(Problem::fields)?;
         self.caller.require_sender(&message.sender)?;
-        if let Some(pointer) = v0_3_field(&message, is_publication)
-            && cache.state.formats < Formats::V0_3
+        if let Some((pointer, formats)) = newest_field(&message, is_publication)
+            && cache.state.formats < formats
         {
             self.refresh(cache).await?;
-            if cache.state.formats < Formats::V0_3 {
+            if cache.state.formats < formats {
                 return Err(Problem::fields(vec![FieldError::invalid(
                     pointer,
-                    Formats::V0_3.upgrade_required_message(),
+                    formats.upgrade_required_message(),
                 )]));
             }
         }
@@ -241,7 +241,7 @@ impl<'a> Admission<'a> {
         message.idempotency = key.map(|key| IdempotencyKey {
             caller: self.caller.0.subject.clone(),
             key,
-            fingerprint: fingerprint(text.as_bytes()),
+            fingerprint: fingerprint(&without_tenants(text.as_bytes())),
         });
         if let Some(id) = message.transaction() {
             self.check_transaction(id, cache).await?;
@@ -452,14 +452,16 @@ fn prepare_wait(draft: &mut Draft, scope: CommitScope) {
     }
 }
 
-/// The pointer to a field of the message that needs the formats of version 0.3.
-fn v0_3_field(message: &NewMessage, is_publication: bool) -> Option<&'static str> {
-    if is_publication {
-        Some("/topic")
+/// The field that needs the newest formats, unless those of version 0.2 can store all.
+fn newest_field(message: &NewMessage, is_publication: bool) -> Option<(&'static str, Formats)> {
+    if message.tenant().is_some() {
+        Some(("/tenant", Formats::V0_5))
+    } else if is_publication {
+        Some(("/topic", Formats::V0_3))
     } else if message.ordering_key.is_some() {
-        Some("/ordering_key")
+        Some(("/ordering_key", Formats::V0_3))
     } else if message.keeps_reply() {
-        Some("/keep_reply")
+        Some(("/keep_reply", Formats::V0_3))
     } else {
         None
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hub_core::id::ServiceName;
 use hub_core::message::{Fingerprint, IdempotencyKey, NewMessage};
-use hub_core::port::{AcceptRefusal, Backlog, Consistency, KeyUse};
+use hub_core::port::{AcceptRefusal, BacklogSize, Consistency, KeyUse, MessageStore, StoreError};
 use hub_core::transaction::{Status, TransactionId};
 
 use super::Admission;
@@ -23,7 +23,7 @@ pub(crate) struct DryRun<'a> {
     stored_keys: HashMap<(&'a str, Fingerprint), KeyUse>,
     /// The keys of the new messages so far.
     new_keys: HashMap<&'a str, Fingerprint>,
-    backlogs: HashMap<&'a ServiceName, Backlog>,
+    backlogs: HashMap<&'a ServiceName, Load>,
     head_wait_times: HashMap<ServiceName, Duration>,
     active_transactions: BTreeSet<TransactionId>,
 }
@@ -78,23 +78,28 @@ impl<'a> DryRun<'a> {
 
     /// Applies the limits without the headroom of a light sender: only the node that writes knows who is one.
     async fn check_backlog(&mut self, message: &'a NewMessage) -> Result<(), Problem> {
-        let Admission { hub, deadline, .. } = *self.admission;
+        let Admission { hub, deadline, now, .. } = *self.admission;
         let target = &message.target;
-        let backlog = match self.backlogs.entry(target) {
+        let load = match self.backlogs.entry(target) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                entry.insert(hub.store_call(deadline, hub.store.backlog(target)).await.map_err(read_problem)?)
-            }
+            Entry::Vacant(entry) => entry.insert(
+                hub.store_call(deadline, Load::read(&*hub.store, target)).await.map_err(read_problem)?,
+            ),
+        };
+
+        let limits = hub.options.get().backlog;
+        let (used, limits) = match hub.store.scheduled_limit().filter(|_| message.is_scheduled(now)) {
+            Some(limit) => (&mut load.scheduled, limits.for_scheduled(limit, BacklogSize::default())),
+            None => (&mut load.backlog, limits),
         };
         let age = self.head_wait_times.get(target).copied();
-        let limits = hub.options.get().backlog;
-        if let Some(bound) = limits.exceeded_bound(backlog.depth, backlog.bytes, message.bytes(), age) {
+        if let Some(bound) = limits.exceeded_bound(used.count, used.bytes, message.bytes(), age) {
             let target = target.clone();
             return Err(AcceptRefusal::BacklogFull { target, bound, retry_after: BACKLOG_RETRY_AFTER }.into());
         }
+
         if message.hold.is_none() {
-            backlog.depth += 1;
-            backlog.bytes += message.bytes();
+            *used = used.plus(BacklogSize { count: 1, bytes: message.bytes() });
         }
         Ok(())
     }
@@ -113,5 +118,21 @@ impl<'a> DryRun<'a> {
         }
         self.active_transactions.insert(id);
         Ok(())
+    }
+}
+
+/// The open messages of a target, by the limit that they count towards.
+struct Load {
+    backlog: BacklogSize,
+    scheduled: BacklogSize,
+}
+
+impl Load {
+    async fn read(store: &dyn MessageStore, target: &ServiceName) -> Result<Self, StoreError> {
+        let scheduled = match store.scheduled_limit() {
+            Some(_) => store.scheduled(target).await?,
+            None => BacklogSize::default(),
+        };
+        Ok(Self { backlog: store.backlog(target).await?.size().minus(scheduled), scheduled })
     }
 }

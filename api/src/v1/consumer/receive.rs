@@ -10,11 +10,9 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use hub_core::control::{Command, Formats};
 use hub_core::error::code;
-use hub_core::id::RequestId;
-use hub_core::id::ServiceName;
+use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::{Message, SagaExtras};
-use hub_core::port::RetryScope;
-use hub_core::port::{Claimed, Receive, StoreError};
+use hub_core::port::{Claimed, Receive, RetryScope, StoreError};
 use hub_core::registry::DeliveryMode;
 use hub_core::trace::TraceContext;
 use hub_types::consumer::{ReceiveInput, ReceivedBatch, ReceivedMessage};
@@ -174,6 +172,7 @@ fn received_message(leased: &Claimed) -> Result<ReceivedMessage<'_>, serde_json:
         created_at: *created_at,
         attempt: leased.claim.attempt,
         ordering_key: ordering_key.as_deref().map(Cow::Borrowed),
+        tenant: leased.message.tenant().map(Cow::Borrowed),
         topic: publication.map(|(topic, _)| topic.as_str().into()),
         publication_id: publication.map(|(_, id)| id),
         saga: leased.message.saga().map(SagaExtras::to_context).transpose()?,

@@ -22,6 +22,7 @@ fn filter_view(spec: &JobSpec) -> JobFilter {
         service: selector.target.clone(),
         sender: selector.sender.clone(),
         message_type: selector.message_type.as_deref().map(String::from),
+        tenant: selector.tenant.as_deref().map(String::from),
         status: selector.status.map(|status| status.as_str().to_owned()),
         reason: selector.reason.as_deref().map(String::from),
         error_contains: selector.error_contains.as_deref().map(String::from),

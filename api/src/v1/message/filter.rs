@@ -3,7 +3,7 @@
 use hub_core::access::Scope;
 use hub_core::error::code;
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Cursor, Filter, Status, is_ordering_key};
+use hub_core::message::{Cursor, Filter, Status, check_tenant, is_ordering_key};
 
 use crate::extract::{Caller, Params, one_of};
 use crate::hub::Hub;
@@ -66,6 +66,7 @@ pub(crate) async fn list_query(
         target: params.parsed(target, NAME),
         sender: params.parsed("sender_service", NAME),
         message_type: label(&mut params, "message_type"),
+        tenant: tenant(&mut params),
         correlation_id: label(&mut params, "correlation_id"),
         created_after: params.parsed("created_after", TIME),
         created_before: params.parsed("created_before", TIME),
@@ -96,6 +97,14 @@ pub(crate) async fn visible_messages(hub: &Hub, caller: &Caller) -> Result<Filte
         Problem::new(code::FOREIGN_SERVICE, detail).required_scope(Scope::MessagesAdmin)
     };
     Ok(Filter { visible_to: Some(visible_to.ok_or_else(nobody)?), ..Filter::default() })
+}
+
+fn tenant(params: &mut Params) -> Option<std::sync::Arc<str>> {
+    let tenant = params.text("tenant")?;
+    if let Err(detail) = check_tenant(&tenant) {
+        params.invalid(format!("`tenant` {detail}"));
+    }
+    Some(tenant.into())
 }
 
 /// Takes a type or a correlation id.

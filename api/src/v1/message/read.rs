@@ -314,6 +314,7 @@ async fn cache_if_final(hub: &Hub, record: &Record) {
         ("target_service" = Option<String>, Query, description = "For this target."),
         ("sender_service" = Option<String>, Query, description = "From this sender."),
         ("message_type" = Option<String>, Query, description = "Of this type."),
+        ("tenant" = Option<String>, Query, description = "Of this tenant."),
         ("correlation_id" = Option<String>, Query, description = "With this `metadata.correlation_id`."),
         ("ordering_key" = Option<String>, Query, description = "The open messages of this key, head first, even if that is a strict dead letter. Needs `target_service`, and allows other filters only with `history`."),
         ("history" = Option<bool>, Query, description = "With `ordering_key`: all stored messages of the key, newest first."),

@@ -48,6 +48,7 @@ fn message_view<'a>(
         erased_at: message.erased_at(),
         priority: message.priority.get(),
         ordering_key: message.ordering_key.as_deref().map(Cow::Borrowed),
+        tenant: message.tenant().map(Cow::Borrowed),
         topic: message.publication().map(|(topic, _)| Cow::Borrowed(topic.as_str())),
         publication_id: message.publication().map(|(_, id)| id),
         saga: message.saga().map(|saga| saga.origin.clone()),

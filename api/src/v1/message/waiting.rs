@@ -411,6 +411,13 @@ fn own_schedule(record: &Record, planned: Timestamp) -> WaitingFor {
                 .until(Some(planned))
                 .action(command::services_retry(name));
         }
+        Some(Attempt { http_status: Some(423), error_class: Some(class), .. })
+            if &**class == Attempt::RETRY_AFTER =>
+        {
+            return WaitingFor::new("retry", format!("{name} has asked for a delay of this message"))
+                .until(Some(planned))
+                .action(command::services_retry(name));
+        }
         Some(Attempt { error_class: Some(class), .. }) if &**class == Attempt::RETRY_AFTER => {
             return WaitingFor::new("retry_after", format!("{name} has asked for a pause"))
                 .until(Some(planned))

@@ -15,7 +15,7 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::delivery::status_error_message;
 use hub_core::id::ServiceName;
-use hub_core::message::{Filter, Status};
+use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -136,9 +136,8 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     findings.extend(outbox_findings(&current.outboxes, hub.clock.now()));
     findings.extend(access::findings(&control.state));
     findings.extend(shared_limits::findings(&hub, &control.state));
-    let limits = hub.options.get().backlog;
     for (name, backlog) in &backlogs {
-        findings.extend(backlog_full_finding(name, backlog, waits.get(name).copied(), &limits));
+        findings.extend(full_backlog(&hub, name, backlog, waits.get(name).copied()).await);
     }
 
     findings.retain(|finding| finding.is_within(reach));
@@ -204,6 +203,26 @@ fn add_store_failure(readiness: &mut Readiness, error: &StoreError) {
     }
 }
 
+/// Counts the scheduled messages only if the backlog would be full with them.
+async fn full_backlog(
+    hub: &Hub,
+    name: &ServiceName,
+    backlog: &Backlog,
+    wait: Option<Duration>,
+) -> Option<Finding> {
+    let limits = hub.options.get().backlog;
+    backlog_full_finding(name, backlog, wait, &limits)?;
+
+    let limits = hub
+        .store_call(hub.deadline(), hub.store.limits_with_scheduled(name, limits))
+        .await
+        .inspect_err(
+            |error| tracing::warn!(%error, "the overview counts scheduled messages towards the backlog"),
+        )
+        .unwrap_or(limits);
+    backlog_full_finding(name, backlog, wait, &limits)
+}
+
 async fn blocked_key_findings(hub: &Hub, backlogs: &BTreeMap<ServiceName, Backlog>) -> Vec<Finding> {
     if backlogs.values().all(|backlog| backlog.depth == 0) {
         return Vec::new();
@@ -220,6 +239,20 @@ async fn blocked_key_findings(hub: &Hub, backlogs: &BTreeMap<ServiceName, Backlo
         .collect()
 }
 
+async fn newest_retry(
+    hub: &Hub,
+    name: &ServiceName,
+    backlog: &Backlog,
+) -> Result<Option<Record>, StoreError> {
+    // The list would read thousands of scheduled messages, and find nothing.
+    if backlog.waiting(hub.store.scheduled(name).await?).count == 0 {
+        return Ok(None);
+    }
+
+    let filter = Filter { target: Some(name.clone()), status: Some(Status::Retrying), ..Filter::default() };
+    Ok(hub.store.list(&filter, None, 1).await?.items.pop())
+}
+
 /// Messages that failed and wait for another attempt, where nothing else was found to hold them up.
 async fn retry_findings(
     hub: &Hub,
@@ -233,11 +266,8 @@ async fn retry_findings(
     });
     let mut retries = Vec::new();
     for (name, backlog) in waiting.take(MAX_RETRYING_SERVICES) {
-        let filter =
-            Filter { target: Some(name.clone()), status: Some(Status::Retrying), ..Filter::default() };
-        match hub.store_call(hub.deadline(), hub.store.list(&filter, None, 1)).await {
-            Ok(page) => retries
-                .extend(page.items.first().map(|last| retries_finding(backlog, last, &hub.view.current()))),
+        match hub.store_call(hub.deadline(), newest_retry(hub, name, backlog)).await {
+            Ok(last) => retries.extend(last.map(|last| retries_finding(backlog, &last, &hub.view.current()))),
             Err(error) => {
                 tracing::debug!(%error, "the overview lacks messages that are tried again");
                 break;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hub_core::control::Formats;
 use hub_core::error::FieldError;
 use hub_core::id::{ServiceName, StepName};
-use hub_core::message::{Fingerprint, MessageInput, Template};
+use hub_core::message::{Fingerprint, MessageInput, Template, check_tenant};
 use hub_core::saga::{Definition, MAX_STEPS, MAX_TIMEOUT_S, Step};
 use hub_types::enums::SagaResolution;
 use hub_types::resolve::SagaResolveInput;
@@ -42,6 +42,9 @@ pub(super) struct SagaInput<'a> {
     steps: Vec<SagaStepInput<'a>>,
     /// Asks for a message when the saga has ended.
     on_end: Option<SagaEndInput<'a>>,
+    /// The tenant of all its messages.
+    #[schema(min_length = 1, max_length = 128)]
+    tenant: Option<String>,
 }
 
 /// The message that the sender service gets once the saga is completed or compensated. Its content is a `SagaEnd`.
@@ -103,6 +106,7 @@ impl<'a> SagaInput<'a> {
         };
         json::read_valid(body, |reader| Self {
             sender_service: reader.parsed("sender_service"),
+            tenant: reader.string("tenant"),
             timeout_seconds: reader.number("timeout_seconds", 1, MAX_TIMEOUT_S),
             steps: reader.required("steps", read_steps).unwrap_or_default(),
             on_end: reader.object("on_end", |reader| SagaEndInput {
@@ -123,6 +127,10 @@ impl<'a> SagaInput<'a> {
         let sender = sender
             .ok_or_else(|| bad_field("/sender_service", "is required: the token speaks for no service"))?;
         admission.caller.require_sender(&sender)?;
+        if let Some(tenant) = &self.tenant {
+            check_tenant(tenant).map_err(|detail| bad_field("/tenant", detail))?;
+            admission.hub.require_formats(Formats::V0_5, "/tenant", admission.deadline).await?;
+        }
 
         let mut steps = Vec::new();
         let mut errors = Vec::new();
@@ -136,7 +144,7 @@ impl<'a> SagaInput<'a> {
             None => None,
         };
 
-        let definition = Definition {
+        let mut definition = Definition {
             owner: caller.subject.as_str().into(),
             key,
             timeout_s: self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_S),
@@ -144,6 +152,9 @@ impl<'a> SagaInput<'a> {
             on_end,
             traceparent: admission.trace.parent.clone(),
         };
+        let tenant = self.tenant.map(Arc::from);
+        definition.templates_mut().for_each(|template| template.tenant.clone_from(&tenant));
+
         if errors.is_empty() {
             errors = definition.check();
         }

@@ -19,6 +19,7 @@ use super::lookup::FoundSaga;
 use super::view::SagaView;
 use crate::extract::{
     Caller, HalfClose, Params, Trace, fingerprint, idempotency_key, read_body, reject_preconditions,
+    without_tenants,
 };
 use crate::hub::Hub;
 use crate::load::ShedClass;
@@ -73,7 +74,8 @@ pub(super) async fn start(
     let key = idempotency_key(&headers)?;
     let body = read_body(&hub, &headers, body, MAX_DEFINITION_BYTES, false).await?;
     let input = SagaInput::parse(&body.bytes)?;
-    let key = key.map(|key| (Arc::from(key), fingerprint(&body.bytes)));
+    let hashed = without_tenants(&body.bytes);
+    let key = key.map(|key| (Arc::from(key), fingerprint(&hashed)));
     hub.require_formats_for_call(Formats::V0_3).await?;
     hub.shed(ShedClass::of(Priority::default()))?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
@@ -84,7 +86,7 @@ pub(super) async fn start(
     if let Some((name, _)) = &key
         && let Some(first) = FoundSaga::by_key(&hub, &caller.0.subject, name, deadline).await?
     {
-        let same_bodies = equivalent_bodies(&body.bytes, caller.0.service.as_ref());
+        let same_bodies = equivalent_bodies(&hashed, caller.0.service.as_ref());
         let first_body = first.saga.definition.key.as_ref().map(|(_, fingerprint)| *fingerprint);
         if !same_bodies.iter().any(|body| Some(fingerprint(body)) == first_body) {
             return Err(Refused::KeyReused.into());

@@ -14,7 +14,7 @@ use crate::problem::Problem;
 use crate::v1::admission::Admission;
 
 /// The fields of [`ScheduleMessage`].
-const MESSAGE_FIELDS: [&str; 11] = [
+const MESSAGE_FIELDS: [&str; 12] = [
     "sender_service",
     "target_service",
     "topic",
@@ -24,6 +24,7 @@ const MESSAGE_FIELDS: [&str; 11] = [
     "priority",
     "max_retries",
     "ordering_key",
+    "tenant",
     "ttl_seconds",
     "keep_reply",
 ];

@@ -101,6 +101,10 @@ pub(super) struct ScheduleMessage<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 128)]
     ordering_key: Option<&'a str>,
+    /// On whose behalf it is sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 128)]
+    tenant: Option<&'a str>,
     /// No delivery attempt starts later than this after the run was due.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 315_360_000)]
@@ -212,6 +216,7 @@ fn view<'a>(
             priority: (message.priority != Priority::default()).then(|| message.priority.get()),
             max_retries: message.max_retries,
             ordering_key: message.ordering_key.as_deref(),
+            tenant: message.tenant.as_deref(),
             ttl_seconds: message.ttl_s,
             keep_reply: message.keep_reply.then_some(true),
         },

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use hub_core::access::Scope;
 use hub_core::error::code;
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{BlockCause, BlockedKey};
 use hub_core::time::Timestamp;
 use hub_types::command;
@@ -94,13 +94,7 @@ pub(super) async fn list(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Json<BlockedKeyList>, Problem> {
-    // Keys are part of the messages.
-    caller.reach(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
-    let name = service_name(&name)?;
-    let reads_own = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_target(&name, hub.clock.now());
-    if !reads_own && !caller.can_see_all() {
-        caller.reach(&[Scope::MessagesTrack])?.require(&name)?;
-    }
+    let name = readable_target(&hub, &caller, &name)?;
     params.finish()?;
 
     let deadline = hub.deadline();
@@ -116,4 +110,15 @@ pub(super) async fn list(
     let more = keys.len() > MAX_KEYS as usize;
     let items = keys.into_iter().take(MAX_KEYS as usize).map(|key| BlockedKeyView::new(key, now)).collect();
     Ok(Json(BlockedKeyList { items, more }))
+}
+
+/// The service, if the caller may see its messages. Ordering keys and tenants are a part of those.
+pub(super) fn readable_target(hub: &Hub, caller: &Caller, name: &str) -> Result<ServiceName, Problem> {
+    caller.reach(&[Scope::MessagesRead, Scope::MessagesTrack, Scope::MessagesAdmin])?;
+    let name = service_name(name)?;
+    let reads_own = caller.0.has_scope(Scope::MessagesRead) && caller.0.is_target(&name, hub.clock.now());
+    if !reads_own && !caller.can_see_all() {
+        caller.reach(&[Scope::MessagesTrack])?.require(&name)?;
+    }
+    Ok(name)
 }

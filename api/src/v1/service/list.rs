@@ -234,7 +234,7 @@ pub(super) async fn health_of_all(
 
 /// Show a service's backlog
 ///
-/// The numbers come from counters, which may lag slightly behind writes. An unregistered service can have a backlog, too.
+/// The numbers may lag slightly behind writes. An unregistered service can have a backlog, too.
 #[utoipa::path(
     get,
     path = "/api/v1/services/{name}/backlog",
@@ -255,9 +255,16 @@ pub(super) async fn backlog(
     }
     params.finish()?;
     let deadline = hub.deadline();
-    let backlog = hub.store_call(deadline, hub.store.backlog(&name)).await.map_err(read_problem)?;
+    let counts = async {
+        Ok((
+            hub.store.backlog(&name).await?,
+            hub.store.count_due(&name).await?,
+            hub.store.scheduled(&name).await?,
+        ))
+    };
+    let (backlog, due, scheduled) = hub.store_call(deadline, counts).await.map_err(read_problem)?;
     let state = hub.view.current();
-    let view = BacklogView::new(&name, &backlog, &state, hub.clock.now());
+    let view = BacklogView::new(&name, &backlog, due, scheduled, &state, hub.clock.now());
 
     let has_work = view.depth > 0 || view.open_sagas > 0 || !view.schedules.is_empty();
     let is_known = has_work || view.accepted_total > 0 || state.services.contains_key(&name);

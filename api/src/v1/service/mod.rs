@@ -3,6 +3,7 @@
 mod blocked_keys;
 mod change;
 mod command;
+mod flows;
 mod headers;
 mod health_view;
 mod heartbeat;
@@ -48,6 +49,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(list::health))
         .routes(routes!(list::backlog))
         .routes(routes!(blocked_keys::list))
+        .routes(routes!(flows::list))
         .routes(routes!(operate::pause))
         .routes(routes!(operate::resume))
         .routes(routes!(operate::retry))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hub_core::access::Principal;
 use hub_core::control;
 use hub_core::id::ServiceName;
-use hub_core::port::Backlog;
+use hub_core::port::{Backlog, BacklogSize};
 use hub_core::registry::{CheckKind, Instance, Service};
 use hub_core::time::Timestamp;
 use serde::Serialize;
@@ -355,6 +355,12 @@ pub struct BacklogView {
     pub bytes: u64,
     /// Open messages that are being delivered.
     pub in_flight: u64,
+    /// Open messages that workers have, or could take now. While the service is paused, only those that they have.
+    #[schema(required = false)]
+    pub due: u64,
+    /// Open messages that their senders have scheduled for later.
+    #[schema(required = false)]
+    pub scheduled: u64,
     /// When the oldest open message was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -378,13 +384,22 @@ pub struct BacklogView {
 impl BacklogView {
     /// The backlog of `service` at `now`.
     #[must_use]
-    pub fn new(service: &ServiceName, backlog: &Backlog, state: &control::State, now: Timestamp) -> Self {
+    pub fn new(
+        service: &ServiceName,
+        backlog: &Backlog,
+        due: u64,
+        scheduled: BacklogSize,
+        state: &control::State,
+        now: Timestamp,
+    ) -> Self {
         let age = backlog.oldest.map_or(Duration::ZERO, |oldest| now.since(oldest));
         Self {
             service: service.to_string(),
             depth: backlog.depth,
             bytes: backlog.bytes,
             in_flight: backlog.in_flight,
+            due: if state.withholds_messages(service) { backlog.in_flight } else { due },
+            scheduled: scheduled.count,
             oldest: backlog.oldest,
             oldest_age_s: age.as_secs_f64(),
             accepted_total: backlog.accepted_total,

@@ -21,7 +21,9 @@ use super::decide::{await_commit, propose};
 use super::input::TransactionInput;
 use super::parse::{self, admit_messages, check_participants};
 use super::view::{BegunView, DecidedView};
-use crate::extract::{Params, Trace, idempotency_key, read_optional_body, reject_preconditions};
+use crate::extract::{
+    Params, Trace, idempotency_key, read_optional_body, reject_preconditions, without_tenants,
+};
 use crate::hub::Hub;
 use crate::json;
 use crate::port_errors::read_problem;
@@ -98,7 +100,8 @@ pub(super) async fn begin(
     let messages =
         admit_messages(&admission, &request.messages, key.as_deref().map(|_| ""), &mut errors).await?;
     let next_step = one_shot.then_some(RequestedPhase::Commit);
-    let fingerprint = StableHash::default().number(one_shot.into()).bytes(&body.bytes).finish();
+    let fingerprint =
+        StableHash::default().number(one_shot.into()).bytes(&without_tenants(&body.bytes)).finish();
     let key: Option<(Arc<str>, u64)> = key.map(|key| (key.into(), fingerprint));
     if !errors.is_empty() {
         let rejection = Problem::fields(errors);

@@ -28,6 +28,7 @@ const FIELDS: &[(&str, &str, CellKind)] = &[
     ("transaction_id", "", CellKind::Text),
     ("topic", "", CellKind::Text),
     ("ordering_key", "", CellKind::Text),
+    ("tenant", "", CellKind::Text),
     ("keep_reply", "", CellKind::Boolean),
 ];
 

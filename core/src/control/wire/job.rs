@@ -25,6 +25,7 @@ enum ActionV1 {
     Backfill { subscriber: Option<ServiceName> },
     ReplayByCause(CauseV1),
     DiscardByCause(CauseV1),
+    ForTenant { tenant: Arc<str>, action: Box<Self> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -138,6 +139,10 @@ impl From<JobSpec> for JobSpecV1 {
                 with_copies: selector.with_copies,
             },
         };
+        let action = match selector.tenant.clone() {
+            Some(tenant) => ActionV1::ForTenant { tenant, action: Box::new(action) },
+            None => action,
+        };
         Self { action, selector: selector.into(), per_second, by, reason, started_at }
     }
 }
@@ -146,29 +151,40 @@ impl From<JobSpecV1> for JobSpec {
     fn from(spec: JobSpecV1) -> Self {
         let JobSpecV1 { action, selector, per_second, by, reason, started_at } = spec;
         let mut selector = Selector::from(selector);
-        let action = match action {
-            ActionV1::Replay => Action::Replay,
-            ActionV1::Discard => Action::Discard,
-            ActionV1::Cancel => Action::Cancel,
-            ActionV1::Resend => Action::Resend,
-            ActionV1::Erase { correlation_id, with_copies } => {
-                selector = Selector { correlation_id, with_copies, ..selector };
+        let action = action.unpack(&mut selector);
+        Self { action, selector, per_second, by, reason, started_at }
+    }
+}
+
+impl ActionV1 {
+    /// Moves its conditions into the selector.
+    fn unpack(self, selector: &mut Selector) -> Action {
+        match self {
+            Self::Replay => Action::Replay,
+            Self::Discard => Action::Discard,
+            Self::Cancel => Action::Cancel,
+            Self::Resend => Action::Resend,
+            Self::Erase { correlation_id, with_copies } => {
+                (selector.correlation_id, selector.with_copies) = (correlation_id, with_copies);
                 Action::Erase
             }
-            ActionV1::Backfill { subscriber } => {
-                selector = Selector { subscriber, ..selector };
+            Self::Backfill { subscriber } => {
+                selector.subscriber = subscriber;
                 Action::Backfill
             }
-            ActionV1::ReplayByCause(CauseV1 { error, target_reason }) => {
-                selector = Selector { error, target_reason, ..selector };
+            Self::ReplayByCause(CauseV1 { error, target_reason }) => {
+                (selector.error, selector.target_reason) = (error, target_reason);
                 Action::Replay
             }
-            ActionV1::DiscardByCause(CauseV1 { error, target_reason }) => {
-                selector = Selector { error, target_reason, ..selector };
+            Self::DiscardByCause(CauseV1 { error, target_reason }) => {
+                (selector.error, selector.target_reason) = (error, target_reason);
                 Action::Discard
             }
-        };
-        Self { action, selector, per_second, by, reason, started_at }
+            Self::ForTenant { tenant, action } => {
+                selector.tenant = Some(tenant);
+                action.unpack(selector)
+            }
+        }
     }
 }
 
@@ -191,6 +207,7 @@ impl From<Selector> for SelectorV1 {
             subscriber: _,
             error: _,
             target_reason: _,
+            tenant: _,
         } = selector;
         let status = status.map(|status| status.as_str().into());
         Self { target, sender, message_type, status, reason, error_contains, http_status, after, before, ids }

@@ -98,6 +98,13 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         ("job_begin_discard", begin(plain(Action::Discard))),
         ("job_begin_cancel", begin(plain(Action::Cancel))),
         ("job_begin_erase", begin(JobSpec { selector: erasure, ..plain(Action::Erase) })),
+        (
+            "job_begin_for_tenant",
+            begin(JobSpec {
+                selector: Selector { tenant: Some("äcme".into()), ..cause.clone() },
+                ..plain(Action::Replay)
+            }),
+        ),
         ("job_begin_replay_by_cause", begin(JobSpec { selector: cause.clone(), ..plain(Action::Replay) })),
         ("job_begin_discard_by_cause", begin(JobSpec { selector: cause, ..plain(Action::Discard) })),
         ("job_turn", JobCommand::Progress(Box::new(progress()))),

@@ -134,3 +134,21 @@ fn snapshots_with_sagas_that_announce_their_end_are_read() {
 
     assert_eq!(**machine.state().sagas.get(saga().id).unwrap(), saga_with_end());
 }
+
+#[test]
+fn a_saga_with_a_tenant_is_read_from_the_archive_and_loses_it_in_an_erasure() {
+    let mut saga = Saga { progress: Progress::Completed, ..saga_with_end() };
+    for template in std::sync::Arc::make_mut(&mut saga.definition).templates_mut() {
+        template.tenant = Some("äcme".into());
+    }
+
+    let bytes = golden("archived_saga_with_tenant", || ArchiveRow::for_saga(&saga).remove(0).record);
+    assert_eq!(saga_from_bytes(bytes.to_vec()).unwrap(), saga);
+
+    saga.erase(at(9));
+    assert!(
+        std::sync::Arc::make_mut(&mut saga.definition)
+            .templates_mut()
+            .all(|template| template.tenant.is_none())
+    );
+}

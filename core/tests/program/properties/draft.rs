@@ -71,6 +71,7 @@ fn every_field_is_parsed_as_it_is_serialized() {
         topic: None,
         ordering_key: None,
         keep_reply: None,
+        tenant: None,
     };
     let draft = Draft::parse(&serde_json::to_string(&input).unwrap()).unwrap();
     assert_eq!(draft.errors, []);

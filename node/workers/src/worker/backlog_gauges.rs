@@ -85,12 +85,26 @@ impl BacklogGauges {
     async fn read(&self) -> Result<BTreeMap<String, Counts>, StoreError> {
         let backlogs = self.ports.store.backlogs().await?;
         let waits = self.ports.store.head_wait_times().await?;
-        let services = self.ports.registry.borrow().services.clone();
+        let state = self.ports.registry.borrow().clone();
         let mut counts =
-            sum_by_label(&self.labels, &backlogs, &waits, |service| services.contains_key(service));
+            sum_by_label(&self.labels, &backlogs, &waits, |service| state.services.contains_key(service));
 
         for BlockedKeyCount { target, keys, .. } in self.ports.queue.blocked_key_counts().await? {
             counts.entry(self.labels.label(&target).to_owned()).or_default().blocked_keys += keys;
+        }
+
+        let mut idle: BTreeSet<_> = state.services.keys().collect();
+        for (service, backlog) in backlogs.iter().filter(|(_, backlog)| backlog.depth > 0) {
+            let may_have_more = backlog.depth > backlog.in_flight && !state.withholds_messages(service);
+            let due =
+                if may_have_more { self.ports.store.count_due(service).await? } else { backlog.in_flight };
+            counts.entry(self.labels.label(service).to_owned()).or_default().due += due;
+            idle.remove(service);
+        }
+
+        // An autoscaler needs a zero for a service that has never had a message. This takes no label from a busy one.
+        for service in idle.into_iter().take(MAX_LABELS) {
+            counts.entry(service.to_string()).or_insert(Counts { is_unused: true, ..Counts::default() });
         }
         Ok(counts)
     }
@@ -124,9 +138,12 @@ fn poll_interval(took: Duration) -> Duration {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Counts {
     open: u64,
+    due: u64,
     dead: u64,
     blocked_keys: u64,
     oldest_due: Duration,
+    /// Such a service has only the gauge of due messages.
+    is_unused: bool,
 }
 
 /// The counts by label. The one for all others is always there, so that the metrics exist as long as there is a leader.
@@ -157,6 +174,7 @@ fn sum_by_label(
 /// The gauges, which change all at once.
 struct Gauges {
     open: IntGaugeVec,
+    due: IntGaugeVec,
     dead: IntGaugeVec,
     blocked_keys: IntGaugeVec,
     oldest_due: GaugeVec,
@@ -173,6 +191,10 @@ impl Gauges {
                     "hub_service_backlog_messages",
                     "Open messages (waiting, retrying or being delivered), by service",
                 ),
+                &by_service,
+            )?,
+            due: IntGaugeVec::new(
+                opts("hub_service_due_messages", "Messages that workers have, or could take now, by service"),
                 &by_service,
             )?,
             dead: IntGaugeVec::new(
@@ -204,12 +226,18 @@ impl Gauges {
     fn set(&self, counts: &BTreeMap<String, Counts>) {
         let _guard = self.update_lock.lock();
         self.open.reset();
+        self.due.reset();
         self.dead.reset();
         self.blocked_keys.reset();
         self.oldest_due.reset();
         let whole = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         for (service, count) in counts {
             let label = [service.as_str()];
+            self.due.with_label_values(&label).set(whole(count.due));
+            if count.is_unused {
+                continue;
+            }
+
             self.open.with_label_values(&label).set(whole(count.open));
             self.dead.with_label_values(&label).set(whole(count.dead));
             self.blocked_keys.with_label_values(&label).set(whole(count.blocked_keys));
@@ -224,14 +252,21 @@ struct GaugeCollector(Arc<Gauges>);
 
 impl Collector for GaugeCollector {
     fn desc(&self) -> Vec<&Desc> {
-        [self.0.open.desc(), self.0.dead.desc(), self.0.blocked_keys.desc(), self.0.oldest_due.desc()]
-            .concat()
+        [
+            self.0.open.desc(),
+            self.0.due.desc(),
+            self.0.dead.desc(),
+            self.0.blocked_keys.desc(),
+            self.0.oldest_due.desc(),
+        ]
+        .concat()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _guard = self.0.update_lock.lock();
         [
             self.0.open.collect(),
+            self.0.due.collect(),
             self.0.dead.collect(),
             self.0.blocked_keys.collect(),
             self.0.oldest_due.collect(),
@@ -249,7 +284,7 @@ mod tests {
     }
 
     fn counts(open: u64, dead: u64, seconds: u64) -> Counts {
-        Counts { open, dead, blocked_keys: 0, oldest_due: Duration::from_secs(seconds) }
+        Counts { open, dead, oldest_due: Duration::from_secs(seconds), ..Counts::default() }
     }
 
     #[test]

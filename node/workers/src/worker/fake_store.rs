@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::ArchiveRow;
+use hub_core::fairness::FlowSample;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, BackfillStore, Backlog, CancelOutcome, Consistency,
-    DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetentionCutoff, RetryScope, Scheduled,
-    StoreError, SubscriptionId, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, BackfillStore, Backlog, BacklogSize, CancelOutcome, Consistency,
+    DeadLetterOutcome, Erasure, HeldCopy, KeyUse, MessageStore, RetentionCutoff, RetryScope, StoreError,
+    SubscriptionId, SweepReport,
 };
 use hub_core::time::Timestamp;
 use parking_lot::Mutex;
@@ -187,8 +188,20 @@ impl MessageStore for FakeStore {
         Ok(HashMap::new())
     }
 
-    async fn scheduled(&self, _: &ServiceName) -> Result<Scheduled, StoreError> {
-        Ok(Scheduled { count: self.scheduled.load(Ordering::SeqCst), bytes: 0 })
+    async fn scheduled(&self, _: &ServiceName) -> Result<BacklogSize, StoreError> {
+        Ok(BacklogSize { count: self.scheduled.load(Ordering::SeqCst), bytes: 0 })
+    }
+
+    fn scheduled_limit(&self) -> Option<BacklogSize> {
+        None
+    }
+
+    async fn count_due(&self, _: &ServiceName) -> Result<u64, StoreError> {
+        panic!("no test of a worker does this")
+    }
+
+    async fn sample_flows(&self, _: &ServiceName) -> Result<FlowSample, StoreError> {
+        panic!("no worker does this")
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {

@@ -48,8 +48,8 @@ pub(super) struct PendingRow {
     pub(super) lease: Option<Duration>,
     /// How long the sweeper leaves publishing to this node.
     pub(super) publish_grace: Option<Duration>,
-    /// How much earlier than now it counts as due, if it stands ahead of others.
-    pub(super) head_start: Option<Duration>,
+    /// When it counts as due by the database's clock, if it goes before others.
+    pub(super) virtual_time: Option<Timestamp>,
     pub(super) outcome: Option<RowOutcome>,
 }
 
@@ -101,7 +101,7 @@ impl Batch {
                         is_dead_letter: false,
                         lease: None,
                         publish_grace: None,
-                        head_start: None,
+                        virtual_time: None,
                         outcome: None,
                     });
                 }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::control::Formats;
 use hub_core::delivery::{Claim, DeadReason};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
@@ -17,7 +18,7 @@ use super::queue::WriteUnit;
 use super::{dedup, statement, unstorable};
 use crate::postgres::error::PgError;
 use crate::postgres::inner::Inner;
-use crate::postgres::load::Load;
+use crate::postgres::load::{Arrivals, Load};
 use crate::postgres::session::{Isolation, Purpose};
 use crate::postgres::{DeadLetterNotice, Outgoing, commands};
 
@@ -70,28 +71,33 @@ async fn admit_rows(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Resu
 
 /// Decides which rows have to be refused because their targets are full. Reads the counters only for targets near a limit.
 async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Instant) -> Result<(), PgError> {
-    let limits = &inner.options.backlog.get();
-    let mut more: HashMap<&ServiceName, Load> = HashMap::new();
-    for row in batch.open() {
-        let load = more.entry(&row.message.target).or_default();
-        if row.message.hold.is_none() {
-            load.depth += 1;
-            load.bytes += message_bytes(&row.message);
+    let limits = &*inner.options.backlog.get();
+    let scheduled_limit = inner.options.scheduled_limit.get();
+    let now = inner.ports.clock.now();
+
+    let mut open = Vec::new();
+    let mut arrivals: HashMap<&ServiceName, Arrivals> = HashMap::new();
+    for (at, row) in batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none()) {
+        let message = &row.message;
+        let own = inner.fair_queues.admit(message, *limits, scheduled_limit, now);
+        let is_unlimited = row.mode == AcceptMode::Always || message.ignores_backlog_limits();
+        open.push((at, row, if is_unlimited { BacklogLimits::NONE } else { own }));
+
+        let target =
+            arrivals.entry(&message.target).or_insert(Arrivals { load: Load::default(), limit: own.size() });
+        target.limit = target.limit.at_most(own.size());
+        if message.hold.is_none() {
+            target.load.add(Load { depth: 1, bytes: message_bytes(message) });
         }
     }
-    let now = inner.ports.clock.now();
-    let near = inner.loads.near_limit(&more, limits, now);
+
+    let near = inner.loads.near_limit(&arrivals, limits, now);
     if near.is_empty() {
         return Ok(());
     }
     let mut loads = inner.loads.read(&inner.work, &near, limits, now, deadline).await?;
     let mut full = Vec::new();
-    for (at, row) in batch.rows.iter().enumerate().filter(|(_, row)| row.outcome.is_none()) {
-        let limits = if row.mode == AcceptMode::Always || row.message.ignores_backlog_limits() {
-            BacklogLimits::NONE
-        } else {
-            limits.for_sender(inner.fair_queues.is_light_sender(&row.message))
-        };
+    for (at, row, limits) in open {
         if let Some(load) = loads.get_mut(&row.message.target)
             && let Some(bound) = load.try_admit(&limits, &row.message)
         {
@@ -124,6 +130,9 @@ fn message_bytes(message: &NewMessage) -> i64 {
 /// Reserves a slot, or room in the broker, for each message that can start at once. The others get their place in the fair queue.
 fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
     let ports = &inner.ports;
+    let due_at = inner.loads.database_time(now);
+    let is_v0_5 = inner.supports(Formats::V0_5);
+
     for row in batch
         .rows
         .iter_mut()
@@ -136,10 +145,7 @@ fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
             None => row.lease = ports.slots.try_reserve(&row.message.target, row.message.bytes()),
         }
         if row.publish_grace.is_none() && row.lease.is_none() {
-            row.head_start = inner
-                .fair_queues
-                .assign_virtual_time(&row.message, now)
-                .map(|virtual_time| now.since(virtual_time));
+            row.virtual_time = inner.fair_queues.virtual_time(&row.message, due_at, is_v0_5);
         }
     }
 }

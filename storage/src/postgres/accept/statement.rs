@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use hub_core::port::BACKLOG_FULL_ERROR;
+use hub_core::time::Timestamp;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
@@ -45,7 +46,7 @@ fn insert_query(rows: &[&PendingRow], ports: &Ports, shard: i64) -> PgQuery {
         .bind(array(rows, |row| row.message.idempotency.as_ref().map(|key| key.fingerprint.0.as_slice())))
         .bind(array(rows, |row| row.lease.map(row::millis)))
         .bind(array(rows, |row| row.publish_grace.map(row::millis)))
-        .bind(array(rows, |row| row.head_start.map(row::millis)))
+        .bind(array(rows, |row| row.virtual_time.map(Timestamp::as_millis)))
         .bind(array(&message_rows, MessageRow::may_have_invalid_jsonb))
         .bind(array(rows, |row| row.is_dead_letter.then_some(BACKLOG_FULL_ERROR)));
     let query = messages::bind(query, &message_rows);

@@ -17,7 +17,8 @@ blocked AS (
     FROM heads h CROSS JOIN moment m CROSS JOIN LATERAL (
         SELECT h.began_at AS since WHERE h.cause = 'dead_letter'
         UNION ALL
-        (SELECT greatest(h.began_at, n.own_due) FROM deliveries n
+        -- The epoch is no time, but a mark for `promote.sql`.
+        (SELECT greatest(h.began_at, coalesce(nullif(n.own_due, 'epoch'), n.created_at)) FROM deliveries n
          WHERE h.cause <> 'dead_letter' AND n.target = h.target AND n.ordering_key = h.ordering_key AND n.own_due IS NOT NULL
          ORDER BY n.place LIMIT 1)
     ) AS s

@@ -13,7 +13,8 @@ picked AS MATERIALIZED (
     WHERE (SELECT h.id FROM deliveries h WHERE h.target = k.target AND h.ordering_key = k.ordering_key AND h.own_due IS NULL) IS NULL
         AND (SELECT l.id FROM key_locks l WHERE l.target = k.target AND l.ordering_key = k.ordering_key LIMIT 1) IS NULL
 ),
--- A new head keeps its turn, but its time behind the old one must not make the queue look old.
+-- A new head keeps its turn, but its time behind the old one must not make the queue look old. With the epoch as its own
+-- time (`FRONT_OF_QUEUE`), it goes first.
 fronts AS MATERIALIZED (
     SELECT t.target, least(m.now, (
         SELECT min(f.due) FROM generate_series(0, 9) AS level(priority) CROSS JOIN LATERAL (
@@ -24,7 +25,9 @@ fronts AS MATERIALIZED (
     FROM (SELECT DISTINCT target FROM marks) AS t CROSS JOIN moment m WHERE {is_v0_4}
 ),
 promoted AS (
-    UPDATE deliveries d SET due = greatest(d.own_due, (SELECT f.due FROM fronts f WHERE f.target = d.target)), own_due = NULL,
+    UPDATE deliveries d SET due = greatest(d.own_due, (SELECT f.due FROM fronts f WHERE f.target = d.target))
+            - CASE WHEN d.own_due = 'epoch' THEN interval '1 millisecond' ELSE interval '0' END,
+        own_due = NULL,
         publish_after = CASE WHEN d.own_due <= m.now THEN m.now + {publish_lease}::int8 * interval '1 millisecond' END
     FROM picked p CROSS JOIN moment m WHERE d.id = ANY (ARRAY[p.id])
     RETURNING d.id, d.target, d.priority, hub_millis(d.due) - hub_millis(m.now) AS wait

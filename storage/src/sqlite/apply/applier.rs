@@ -8,13 +8,13 @@ use hub_core::delivery::LEASE_EXPIRED_ERROR;
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::invariant;
 use hub_core::message::{Status, Transition};
-use hub_core::port::BacklogLimits;
+use hub_core::port::{BacklogLimits, BacklogSize};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::Effects;
 use super::hash::EntryHash;
-use super::key_locks::{BacklogSize, KeyLocks};
+use super::key_locks::KeyLocks;
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;

@@ -6,11 +6,10 @@ use std::time::Duration;
 use hub_core::delivery::{Claim, DeadReason};
 use hub_core::id::{MessageId, RequestId};
 use hub_core::message::{HoldKind, NewMessage, Status};
-use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits};
+use hub_core::port::{AcceptRefusal, Accepted, BACKLOG_FULL_ERROR, BacklogLimits, BacklogSize};
 use hub_core::time::Timestamp;
 
 use super::applier::Applier;
-use super::key_locks::BacklogSize;
 use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
 use crate::sqlite::error::DbError;
@@ -39,17 +38,16 @@ impl Applier<'_> {
         // An atomic batch was judged as a whole. A message that stands further ahead in the queue makes the backlog look older,
         // so a second check could refuse the messages after it. Without such messages, the second check stays, so that version
         // 0.1 gets the same result.
-        let limits = if insert.atomic && insert.items.iter().any(|item| item.virtual_time.is_some()) {
-            BacklogLimits::NONE
-        } else {
-            insert.limits.for_sender(insert.extra_headroom)
-        };
-
+        let is_judged = insert.atomic && insert.items.iter().any(|item| item.virtual_time.is_some());
+        let shared = insert.limits.for_sender(insert.extra_headroom);
         let trimmed = self.find_trimmed(&insert).await?;
         Ok(insert
             .items
             .into_iter()
-            .map(|item| self.insert_one(item, &limits, insert.dead_letter_if_full, &trimmed))
+            .map(|item| {
+                let limits = if is_judged { BacklogLimits::NONE } else { item.limits.unwrap_or(shared) };
+                self.insert_one(item, &limits, insert.dead_letter_if_full, &trimmed)
+            })
             .collect())
     }
 
@@ -103,7 +101,7 @@ impl Applier<'_> {
                 (Some(result), _) => result.err(),
                 (None, Some((key, first))) => (*first != key.fingerprint).then_some(AcceptRefusal::KeyReused),
                 (None, None) => {
-                    let rejection = self.check_new(message, &limits, before);
+                    let rejection = self.check_new(message, &item.limits.unwrap_or(limits), before);
                     if rejection.is_none() {
                         ids.insert(message.id);
                         keys.extend(key.map(|key| ((&key.caller, &key.key), key.fingerprint)));
@@ -168,7 +166,7 @@ impl Applier<'_> {
     }
 
     fn accept(&mut self, item: Item) -> Accepted {
-        let Item { message, claim, virtual_time } = item;
+        let Item { message, claim, virtual_time, limits: _ } = item;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
         self.store_key(&message, seq);

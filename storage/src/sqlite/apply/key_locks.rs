@@ -3,17 +3,11 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use hub_core::id::{MessageId, ServiceName};
+use hub_core::port::BacklogSize;
 use hub_core::time::Timestamp;
 
 use crate::sqlite::table::deliveries::TargetKey;
 use crate::sqlite::table::key_locks::KeyLock;
-
-/// A number of messages, and their size.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::sqlite) struct BacklogSize {
-    pub(in crate::sqlite) count: u64,
-    pub(in crate::sqlite) bytes: u64,
-}
 
 /// Only a head can lock its key, so each key has at most one lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -23,12 +23,17 @@ mod working_set;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+pub(super) use applier::MachineState;
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
 use hub_core::port::{Claimed, Entry, SweepReport};
 use hub_core::replica::ReplicaHash;
 use hub_core::time::Timestamp;
+pub(super) use key_locks::KeyLocks;
+pub(super) use overlay::{MessageLocations, initial_summary};
+pub use working_set::CacheLimits;
+pub(super) use working_set::WorkingSet;
 
 use self::applier::Applier;
 use self::hash::EntryHash;
@@ -37,12 +42,6 @@ use super::database;
 use super::error::DbError;
 use super::idempotency::IdempotencyIndex;
 use super::write_connection::WriteConnection;
-
-pub(super) use applier::MachineState;
-pub(super) use key_locks::{BacklogSize, KeyLocks};
-pub(super) use overlay::{MessageLocations, initial_summary};
-pub use working_set::CacheLimits;
-pub(super) use working_set::WorkingSet;
 
 /// The effects of applied entries on the delivery queue of this node.
 #[derive(Debug, Default)]

@@ -4,7 +4,9 @@
 //! This must happen for each entry, not for each batch of entries: batches differ between nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use hub_core::fairness::FRONT_OF_QUEUE;
 use hub_core::id::MessageId;
 use hub_core::time::Timestamp;
 
@@ -105,11 +107,13 @@ impl Applier<'_> {
             }
 
             // It keeps its turn, but its time behind the head must not make the queue look old.
-            if self.is_v0_4() {
+            let goes_first = first.due == FRONT_OF_QUEUE;
+            if self.is_v0_4() || goes_first {
                 let front = self.machine.first_due(self.connection, self.set, &first.target).await?;
-                first.due = first.due.max(front.unwrap_or(clock).min(clock));
+                let front = front.unwrap_or(clock).min(clock);
+                first.due =
+                    if goes_first { front.minus(Duration::from_millis(1)) } else { first.due.max(front) };
             }
-
             self.record_waiting(&first.target, first.due, clock);
             self.update_delivery(id, |delivery| *delivery = first);
         }

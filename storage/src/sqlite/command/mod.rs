@@ -184,6 +184,8 @@ pub struct Item {
     pub claim: Option<Claim>,
     /// When the message counts as due, if the leader has put it ahead of others.
     pub virtual_time: Option<Timestamp>,
+    /// Its own limits, instead of those of the command. Stamped by the leader. Needs the formats of version 0.5.
+    pub limits: Option<BacklogLimits>,
 }
 
 impl Insert {
@@ -206,7 +208,7 @@ impl Insert {
 
 impl From<NewMessage> for Item {
     fn from(message: NewMessage) -> Self {
-        Self { message, claim: None, virtual_time: None }
+        Self { message, claim: None, virtual_time: None, limits: None }
     }
 }
 
@@ -273,6 +275,9 @@ impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
             // The lowest version that holds everything, because earlier versions of the program cannot read the others.
+            Self::Insert(insert) if insert.items.iter().any(|item| item.limits.is_some()) => {
+                Envelope::required(KIND_INSERT, 6, &wire::InsertV6::of(insert))
+            }
             Self::Insert(insert) if insert.needs_v5() => {
                 Envelope::required(KIND_INSERT, 5, &wire::InsertV5::of(insert))
             }
@@ -351,6 +356,7 @@ impl codec::Command for Command {
             (KIND_INSERT, 3) => Self::Insert(wire::decode_insert_v3(body)?),
             (KIND_INSERT, 4) => Self::Insert(wire::decode_insert_v4(body)?),
             (KIND_INSERT, 5) => Self::Insert(wire::decode_insert_v5(body)?),
+            (KIND_INSERT, 6) => Self::Insert(wire::decode_insert_v6(body)?),
             (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
             (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),

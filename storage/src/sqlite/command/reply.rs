@@ -118,6 +118,7 @@ enum InsertedV1 {
     BacklogOld { target: String },
     DeadLetter { id: [u8; 16], created_at: i64 },
     NotReplaceable,
+    ScheduledFull { target: String },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -214,6 +215,7 @@ impl InsertedV1 {
                     BacklogBound::Count => Self::BacklogFull { target },
                     BacklogBound::Bytes => Self::BacklogTooLarge { target },
                     BacklogBound::Age => Self::BacklogOld { target },
+                    BacklogBound::Scheduled => Self::ScheduledFull { target },
                 }
             }
             Err(AcceptRefusal::NotReplaceable) => Self::NotReplaceable,
@@ -241,6 +243,7 @@ impl InsertedV1 {
             Self::BacklogFull { target } => Err(backlog_full(&target, BacklogBound::Count)?),
             Self::BacklogTooLarge { target } => Err(backlog_full(&target, BacklogBound::Bytes)?),
             Self::BacklogOld { target } => Err(backlog_full(&target, BacklogBound::Age)?),
+            Self::ScheduledFull { target } => Err(backlog_full(&target, BacklogBound::Scheduled)?),
             Self::NotReplaceable => Err(AcceptRefusal::NotReplaceable),
             Self::BatchRefused => Err(AcceptRefusal::BatchRefused),
         })

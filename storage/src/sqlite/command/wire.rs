@@ -200,7 +200,8 @@ impl<'a> InsertV2<&'a str> {
 impl InsertV2<Text> {
     pub(super) fn into_insert(self) -> Result<Insert, CodecError> {
         let age = self.max_age_ms.map(Duration::from_millis);
-        let limits = BacklogLimits { count: self.max_count, bytes: self.max_bytes, age };
+        let limits =
+            BacklogLimits { count: self.max_count, bytes: self.max_bytes, age, is_for_scheduled: false };
         insert(self.items, self.atomic, limits)
     }
 }
@@ -208,7 +209,7 @@ impl InsertV2<Text> {
 impl<'a> ItemV1<&'a str> {
     fn of(item: &'a Item) -> Self {
         // Later versions of the insert add the fields that are left out here. A new field needs such a version, too.
-        let Item { message, claim, virtual_time: _ } = item;
+        let Item { message, claim, virtual_time: _, limits: _ } = item;
         let NewMessage {
             id,
             sender,
@@ -724,17 +725,58 @@ impl<'a> InsertV5<&'a str> {
     }
 }
 
-pub(super) fn decode_insert_v5(bytes: &[u8]) -> Result<Insert, CodecError> {
-    let wire: InsertV5<Text> = decode_body(bytes)?;
-    let mut insert = wire.insert.into_insert()?;
-    insert.dead_letter_if_full = wire.dead_letter_if_full;
-    for (index, key) in wire.ordering_keys {
-        insert.item_mut(index)?.message.ordering_key = Some(key);
+impl InsertV5<Text> {
+    fn into_insert(self) -> Result<Insert, CodecError> {
+        let mut insert = self.insert.into_insert()?;
+        insert.dead_letter_if_full = self.dead_letter_if_full;
+        for (index, key) in self.ordering_keys {
+            insert.item_mut(index)?.message.ordering_key = Some(key);
+        }
+        for (index, text) in self.extras {
+            let extras =
+                Extras::from_json(&text).map_err(|error| CodecError::Body(format!("extras: {error}")))?;
+            insert.item_mut(index)?.message.extras = Some(extras);
+        }
+        Ok(insert)
     }
-    for (index, text) in wire.extras {
-        let extras =
-            Extras::from_json(&text).map_err(|error| CodecError::Body(format!("extras: {error}")))?;
-        insert.item_mut(index)?.message.extras = Some(extras);
+}
+
+pub(super) fn decode_insert_v5(bytes: &[u8]) -> Result<Insert, CodecError> {
+    decode_body::<InsertV5<Text>>(bytes)?.into_insert()
+}
+
+/// The version that added limits for single messages.
+#[derive(Serialize, Deserialize)]
+pub(super) struct InsertV6<S> {
+    insert: InsertV5<S>,
+    limits: Vec<ItemLimitsV1>,
+}
+
+/// The limit on the age is always that of the command.
+#[derive(Serialize, Deserialize)]
+struct ItemLimitsV1 {
+    index: u32,
+    count: u64,
+    bytes: u64,
+    is_for_scheduled: bool,
+}
+
+impl<'a> InsertV6<&'a str> {
+    pub(super) fn of(insert: &'a Insert) -> Self {
+        let limits = (0..).zip(&insert.items).filter_map(|(index, item)| {
+            let BacklogLimits { count, bytes, is_for_scheduled, age: _ } = item.limits?;
+            Some(ItemLimitsV1 { index, count, bytes, is_for_scheduled })
+        });
+        Self { insert: InsertV5::of(insert), limits: limits.collect() }
+    }
+}
+
+pub(super) fn decode_insert_v6(bytes: &[u8]) -> Result<Insert, CodecError> {
+    let wire: InsertV6<Text> = decode_body(bytes)?;
+    let mut insert = wire.insert.into_insert()?;
+    let age = insert.limits.age;
+    for ItemLimitsV1 { index, count, bytes, is_for_scheduled } in wire.limits {
+        insert.item_mut(index)?.limits = Some(BacklogLimits { count, bytes, age, is_for_scheduled });
     }
     Ok(insert)
 }

@@ -15,7 +15,8 @@ WITH heads AS (
 ),
 blocked AS (
     SELECT h.*, iif(h.cause = 'dead_letter', h.began_at, max(h.began_at, (
-        SELECT n.own_due FROM deliveries n INDEXED BY deliveries_key
+        -- A virtual time lies before the message began to wait.
+        SELECT max(n.own_due, n.created_at) FROM deliveries n INDEXED BY deliveries_key
         WHERE n.target = h.target AND n.ordering_key = h.ordering_key AND n.place > h.place ORDER BY n.place LIMIT 1
     ))) AS since
     FROM heads h WHERE h.cause = 'dead_letter' OR since <= ?1

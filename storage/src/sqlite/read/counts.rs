@@ -1,16 +1,14 @@
-//! Counts messages: the backlog of each target, those that are scheduled for later, and all by status.
+//! Counts messages: the backlog of each target, and all by status.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use hub_core::id::ServiceName;
 use hub_core::message::Status;
-use hub_core::port::{Backlog, Scheduled};
-use hub_core::time::Timestamp;
+use hub_core::port::{Backlog, BacklogSize};
 use sqlx::sqlite::SqliteRow;
 
 use super::Reader;
-use crate::sqlite::apply::BacklogSize;
 use crate::sqlite::column;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::backlog;
@@ -63,12 +61,6 @@ fn read_backlog(
     ))
 }
 
-/// Names every priority, so that the index skips the messages that are due, and those behind the head of an ordering key.
-const SCHEDULED: &str = "SELECT count(*) AS count, coalesce(sum(d.bytes), 0) AS bytes \
-     FROM deliveries d INDEXED BY deliveries_due \
-     WHERE d.target = ?1 AND d.priority IN (0, 1, 2, 3, 4, 5, 6, 7, 8, 9) AND d.owner IS NULL AND d.due > ?2 \
-      AND d.due < ?3 AND d.status = 'pending'";
-
 /// The status of an open message is in `deliveries`.
 const COUNTS: &str = "SELECT coalesce(d.status, m.status) AS status, count(*) AS count FROM messages m \
      LEFT JOIN deliveries d ON d.id = m.id GROUP BY 1 ORDER BY 1";
@@ -101,24 +93,15 @@ impl Reader {
         writer.load(target).await
     }
 
+    /// The counters of all targets, without their oldest messages. Forces no commit.
+    pub(in crate::sqlite) async fn counters(&self) -> Result<HashMap<ServiceName, Backlog>, DbError> {
+        let Some(writer) = &self.writer else { return Ok(HashMap::new()) };
+        writer.counters().await
+    }
+
     async fn dead_heads(&self) -> Result<HashMap<ServiceName, BacklogSize>, DbError> {
         let Some(writer) = &self.writer else { return Ok(HashMap::new()) };
         writer.dead_heads().await
-    }
-
-    /// A target's messages that are scheduled for a time after `now`.
-    pub(in crate::sqlite) async fn scheduled(
-        &self,
-        target: &ServiceName,
-        now: Timestamp,
-    ) -> Result<Scheduled, DbError> {
-        let query = sqlx::query(SCHEDULED)
-            .bind(target.as_str())
-            .bind(now.as_millis())
-            .bind(Timestamp::MAX.as_millis());
-        let row = query.fetch_one(&self.up_to_date_pool().await?).await;
-        let row = row.map_err(DbError::sql("counting scheduled messages"))?;
-        Ok(Scheduled { count: column::unsigned(&row, "count")?, bytes: column::unsigned(&row, "bytes")? })
     }
 
     /// Counts all messages. This scans the whole table, so use it only for a store that is not in use.

@@ -200,6 +200,7 @@ impl IndexScan {
             ("m.target_service", filter.target.as_ref().map(ServiceName::as_str)),
             ("m.sender_service", filter.sender.as_ref().map(ServiceName::as_str)),
             ("m.message_type", filter.message_type.as_deref()),
+            ("m.extras ->> 'tenant'", filter.tenant.as_deref()),
         ];
         for (column, wanted) in texts {
             if let Some(wanted) = wanted {

@@ -12,6 +12,7 @@ mod integrity;
 mod keys;
 mod list;
 mod queue;
+mod queue_reader;
 mod scrub;
 
 use std::collections::HashMap;
@@ -20,8 +21,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use history::{FinishedMessage, HistoryBatch, HistoryCursor, Usage};
 use hub_core::id::{MessageId, ServiceName};
-use hub_core::message::{Attempt, Message, QueueStats, Record, Summary};
+use hub_core::message::{Attempt, Message, Record, Summary};
 use hub_core::port::SnapshotReader;
 use hub_core::time::Timestamp;
 use parking_lot::RwLock;
@@ -37,8 +39,6 @@ use super::table::{attempts, release_places};
 use super::vacuum::FreeBytes;
 use super::writer::{PausedWriter, Writer};
 use super::{database, record};
-
-pub use history::{FinishedMessage, HistoryBatch, HistoryCursor, Usage};
 
 /// Reads the database; cheap to clone.
 #[derive(Clone)]
@@ -237,14 +237,6 @@ impl Reader {
         match &self.writer {
             Some(writer) => writer.targets_of_heads(ids).await,
             None => Vec::new(),
-        }
-    }
-
-    /// The messages that wait for a target without a claim; `None` if there are none.
-    pub(super) async fn queue_stats(&self, target: &ServiceName) -> Result<Option<QueueStats>, DbError> {
-        match &self.writer {
-            Some(writer) => writer.queue_stats(target).await,
-            None => Ok(None),
         }
     }
 

@@ -9,8 +9,8 @@ use hub_core::delivery::{Ack, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{AGING_INTERVAL, BlockedKey, BlockedKeyCount, Cursor, Page, Summary};
 use hub_core::port::{
-    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, StoreError, StoreListener, Submitted,
-    Take,
+    AcceptRefusal, AckOutcome, Claimed, Consistency, ConsumerQueue, MessageStore, StoreError, StoreListener,
+    Submitted, Take,
 };
 
 use super::{Store, propose_error, read_error, unexpected_reply};
@@ -181,7 +181,12 @@ impl ConsumerQueue for Store {
         let options = &self.inner.options;
         let load = self.inner.ports.reader.load(target).await?;
 
-        let bound = options.backlog.get().exceeded_bound(load.count, load.bytes, bytes, None);
+        let mut limits = *options.backlog.get();
+        if limits.exceeded_bound(load.count, load.bytes, bytes, None).is_some() {
+            limits = self.limits_with_scheduled(target, limits).await?;
+        }
+
+        let bound = limits.exceeded_bound(load.count, load.bytes, bytes, None);
         Ok(bound.map(|bound| AcceptRefusal::BacklogFull {
             target: target.clone(),
             bound,

@@ -18,28 +18,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+pub use disk::{DiskGuard, DiskLimit};
 use futures::future::join_all;
 use hub_core::control::{ArchiveRow, Formats};
 use hub_core::delivery::DeadReason;
+use hub_core::fairness::FlowSample;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::message::{
     Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status,
 };
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, CancelOutcome, Clock, Consistency,
-    DeadLetterOutcome, Erasure, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError, ReadError,
-    Replicator, RetentionCutoff, RetryScope, Scheduled, StoreError, Submitted, SweepReport,
+    AcceptMode, AcceptRefusal, Accepted, Backlog, BacklogLimits, BacklogSize, CancelOutcome, Clock,
+    Consistency, DeadLetterOutcome, Erasure, IdSource, KeyUse, MessageReplicas, MessageStore, ProposeError,
+    ReadError, Replicator, RetentionCutoff, RetryScope, StoreError, Submitted, SweepReport,
 };
 use hub_core::reloadable::Reloadable;
+pub use service::StoreService;
 use uuid::Uuid;
 
 use super::command::{Command, Insert, Item, Reply, Sweep};
 use super::feed::Feed;
 use super::read::Reader;
-
-pub use disk::{DiskGuard, DiskLimit};
-pub use service::StoreService;
+use crate::ScheduledLimit;
+use crate::queue_reader::QueueReader;
 
 /// How long before its end a key no longer counts as known: it could expire before the message that repeats it is written.
 const KEY_EXPIRY_MARGIN: Duration = Duration::from_secs(60);
@@ -53,6 +55,8 @@ const PROPOSE_BACKOFF: Duration = Duration::from_millis(20);
 pub struct StoreOptions {
     /// The backlog limits of each target; messages above them are refused.
     pub backlog: Reloadable<BacklogLimits>,
+    /// The limit on its scheduled messages.
+    pub scheduled_limit: ScheduledLimit,
     /// How long a sender is asked to wait when a backlog is full.
     pub backlog_retry_after: Duration,
     /// The data folder, whose file system is monitored.
@@ -101,6 +105,7 @@ impl StoreOptions {
     pub fn new(data_folder: std::path::PathBuf) -> Self {
         Self {
             backlog: BacklogLimits::default().into(),
+            scheduled_limit: ScheduledLimit::default(),
             backlog_retry_after: Duration::from_secs(5),
             data_folder,
             disk_limit: DiskLimit::default().into(),
@@ -111,6 +116,7 @@ impl StoreOptions {
     #[must_use]
     pub fn build(self, ports: StorePorts) -> (StoreService, Store) {
         ports.feed.watch_formats(Arc::clone(&ports.formats));
+        ports.feed.watch_scheduled_limit(self.scheduled_limit.clone());
         let disk = DiskGuard::new(self.data_folder.clone(), self.disk_limit.clone());
         let inner = Arc::new(Inner { options: self, ports, disk, quorum_disk_low: AtomicBool::new(false) });
         (StoreService::new(Arc::clone(&inner)), Store { inner })
@@ -292,8 +298,21 @@ impl MessageStore for Store {
         Ok(self.inner.ports.reader.key_places(ids).await?)
     }
 
-    async fn scheduled(&self, target: &ServiceName) -> Result<Scheduled, StoreError> {
-        Ok(self.inner.ports.reader.scheduled(target, self.inner.ports.clock.now()).await?)
+    async fn scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError> {
+        self.inner.ports.reader.queues(self.inner.ports.clock.now()).count_scheduled(target).await
+    }
+
+    fn scheduled_limit(&self) -> Option<BacklogSize> {
+        self.inner.options.scheduled_limit.get()
+    }
+
+    async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
+        Ok(self.inner.ports.reader.queues(self.inner.ports.clock.now()).count_due(target).await?)
+    }
+
+    async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
+        let waiting = self.backlog(target).await?.waiting(self.scheduled(target).await?);
+        self.inner.ports.reader.queues(self.inner.ports.clock.now()).sample(target, waiting).await
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {

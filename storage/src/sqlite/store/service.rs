@@ -1,29 +1,23 @@
 //! The background part of the store: turns leadership into signals, measures queues, releases unused claims, repairs damage, and
 //! makes the database file smaller.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::Formats;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
-use hub_core::id::ServiceName;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::Leadership;
 use tokio_util::sync::CancellationToken;
 
-use super::{Inner, scrub};
-use crate::sqlite::error::DbError;
+use super::{Inner, StorePorts, scrub};
 
 /// Time limit for releasing unused claims. If it passes, their leases soon end anyway.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit when the node stops.
 const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The shortest interval between two measurements of the queues.
-const MIN_MEASURE_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval while no message joins a queue. A queue that has emptied would otherwise give the next message an old virtual
-/// time.
+/// The bounds of the interval between two measurements of the queues. Within them, measuring takes a tenth of the time.
+const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval between two steps that make the database file smaller, and the backoff after a step that failed.
@@ -48,7 +42,7 @@ impl StoreService {
         tokio::join!(
             watch_leadership(&inner, &stop),
             release_unused_claims(&inner, &stop),
-            measure_queues(&inner, &stop),
+            stop.run_until_cancelled(measure_queues(&inner)),
             shrink(&inner, &stop),
             stop.run_until_cancelled(inner.ports.feed.freezes.run()),
             scrub::run(&inner, &stop)
@@ -58,33 +52,35 @@ impl StoreService {
 }
 
 /// Measures the queues of the targets while this node leads.
-async fn measure_queues(inner: &Inner, stop: &CancellationToken) {
-    let load = |targets: Vec<ServiceName>| async move {
-        let mut queues = HashMap::new();
-        // Version 0.1 cannot read virtual times.
-        if !inner.supports(Formats::V0_2) {
-            return Ok(queues);
+async fn measure_queues(inner: &Inner) {
+    let StorePorts { replicator, feed, .. } = &inner.ports;
+    let mut current = replicator.leadership();
+    loop {
+        let leads = current.leader == Some(feed.node()) && current.ready;
+        tokio::select! {
+            next = replicator.leadership_changed(current) => current = next,
+            () = keep_measuring(inner), if leads => {}
         }
-        for target in targets {
-            queues.extend(inner.ports.reader.queue_stats(&target).await?.map(|stats| (target, stats)));
+        feed.fair_queues.clear();
+    }
+}
+
+async fn keep_measuring(inner: &Inner) {
+    let Inner { options, ports: StorePorts { reader, feed, clock, .. }, .. } = inner;
+    loop {
+        let started = clock.instant();
+        match reader.counters().await {
+            Ok(backlogs) => {
+                let queues = reader.queues(clock.now());
+                feed.fair_queues
+                    .measure(&queues, backlogs, *options.backlog.get(), options.scheduled_limit.get())
+                    .await;
+            }
+            Err(error) => tracing::debug!(%error, "the backlogs could not be read"),
         }
-        Ok::<_, DbError>(queues)
-    };
-    let clock = &*inner.ports.clock;
-    let fair_queue = inner.ports.feed.fair_queue();
-    let work = async {
-        loop {
-            drop(tokio::time::timeout(MAX_MEASURE_INTERVAL, fair_queue.enqueued()).await);
-            let started = clock.instant();
-            fair_queue.measure(clock, load).await;
-            // So that this takes at most a twentieth of the time.
-            let took = clock.instant().saturating_duration_since(started);
-            tokio::time::sleep(MIN_MEASURE_INTERVAL.max(took * 20)).await;
-        }
-    };
-    tokio::select! {
-        () = stop.cancelled() => {}
-        () = work => {}
+
+        let took = clock.instant().saturating_duration_since(started);
+        tokio::time::sleep((took * 10).clamp(MIN_MEASURE_INTERVAL, MAX_MEASURE_INTERVAL)).await;
     }
 }
 
@@ -158,10 +154,8 @@ fn notify_feed(inner: &Inner, now: Leadership) {
         _ => now.term.saturating_sub(1),
     };
     if now.leader == Some(feed.node()) && now.ready {
-        feed.fair_queue().enable(inner.ports.clock.now());
         feed.leadership_started(now.term);
     } else {
-        feed.fair_queue().disable();
         feed.leadership_lost(ended_term);
     }
 }

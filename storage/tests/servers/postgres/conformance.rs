@@ -13,7 +13,10 @@ use super::harness::{Node, TestDatabase, deadline};
 async fn run_case(number: usize, tables: &TestDatabase, case: &suite::Case) {
     let db = tables.clone_schema(number).await;
     let clock = Arc::new(ManualClock::default());
-    let node = Node::start_with(&db.url, 1, clock.clone(), |options| options.backlog = BACKLOG.into());
+    let node = Node::start_with(&db.url, 1, clock.clone(), |options| {
+        options.backlog = BACKLOG.into();
+        options.scheduled_limit = hub_storage::suite::scheduled_limit();
+    });
     let store = Arc::new(node.store.clone());
     let harness = Harness {
         store: store.clone(),

@@ -129,6 +129,7 @@ impl Hub {
         let slots = Arc::new(TestSlots::default());
         let mut settings = postgres::Options::new(SecretString::from(database.to_owned()));
         settings.backlog = backlog.into();
+        settings.scheduled_limit = hub_storage::suite::scheduled_limit();
         let ports = postgres::Ports {
             node,
             clock: Arc::clone(&clock),

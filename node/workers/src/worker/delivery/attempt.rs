@@ -425,10 +425,11 @@ impl AttemptRunner {
         let is_counted = !is_test && classified.outcome != Outcome::Gone;
         let evidence = |observed| if is_counted { observed } else { Evidence::NotCounted };
         let call = breaker::CallSample::new(evidence(classified.evidence), took, requested_delay, policy);
-        let load = match classified.unreadable {
-            // No handler has run, so its latency would make the other messages look queued.
-            Some(_) => LoadSignal::Unknown,
-            None => LoadSignal::new(&target_response, call.evidence, took),
+        let load = if classified.is_declined() {
+            // No work was done, so its latency would make the other messages look queued.
+            LoadSignal::Unknown
+        } else {
+            LoadSignal::new(&target_response, call.evidence, took)
         };
         let details =
             CallDetails { at_instance: evidence(classified.at_instance), load, awaits_earlier_call };
@@ -510,8 +511,8 @@ impl AttemptRunner {
         is_requested: bool,
         now: Timestamp,
     ) -> Timestamp {
-        // The budget protects a target that fails. Messages without a handler would use it up, and delay the retries of others.
-        if classified.attempt != AttemptOutcome::HubFault && classified.unreadable.is_none() {
+        // The budget protects a target that fails. Messages that it declines would use it up, and delay the retries of others.
+        if classified.attempt != AttemptOutcome::HubFault && !classified.is_declined() {
             at = at.max(now.plus(self.shared.breakers.reserve_retry(service)));
         }
         if !is_requested {

@@ -3,20 +3,20 @@
 
 use std::time::Duration;
 
-use hub_core::port::{Backlog, BacklogLimits, Scheduled};
+use hub_core::port::{Backlog, BacklogLimits, BacklogSize};
 
 /// The budget of a job in the backlog of one target.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BacklogBudget {
     limits: BacklogLimits,
-    scheduled: Scheduled,
+    scheduled: BacklogSize,
     /// The backlog, with the messages that are reserved.
     depth: u64,
     bytes: u64,
 }
 
 impl BacklogBudget {
-    pub(super) const fn new(backlog: &Backlog, scheduled: Scheduled, limits: BacklogLimits) -> Self {
+    pub(super) const fn new(backlog: &Backlog, scheduled: BacklogSize, limits: BacklogLimits) -> Self {
         Self { limits, scheduled, depth: backlog.depth, bytes: backlog.bytes }
     }
 
@@ -49,14 +49,14 @@ impl BacklogBudget {
 mod tests {
     use super::*;
 
-    fn fitting_beside(scheduled: Scheduled, depth: u64, bytes: u64, limits: BacklogLimits) -> usize {
+    fn fitting_beside(scheduled: BacklogSize, depth: u64, bytes: u64, limits: BacklogLimits) -> usize {
         let mut budget =
             BacklogBudget::new(&Backlog { depth, bytes, ..Backlog::default() }, scheduled, limits);
         (0..1_000).take_while(|_| budget.try_reserve(10)).count()
     }
 
     fn fitting(depth: u64, bytes: u64, limits: BacklogLimits) -> usize {
-        fitting_beside(Scheduled::default(), depth, bytes, limits)
+        fitting_beside(BacklogSize::default(), depth, bytes, limits)
     }
 
     #[test]
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn a_job_takes_half_of_the_space_beside_scheduled_messages() {
         let limits = BacklogLimits { count: 100, ..BacklogLimits::NONE };
-        let beside = |count, depth| fitting_beside(Scheduled { count, bytes: 0 }, depth, 0, limits);
+        let beside = |count, depth| fitting_beside(BacklogSize { count, bytes: 0 }, depth, 0, limits);
         assert_eq!([beside(60, 60), beside(60, 80), beside(60, 81)], [21, 1, 0]);
         assert_eq!([beside(120, 120), beside(120, 121)], [1, 0], "one at a time if they fill the backlog");
         let limits = BacklogLimits { bytes: 100, ..BacklogLimits::NONE };
-        assert_eq!(fitting_beside(Scheduled { count: 1, bytes: 60 }, 1, 60, limits), 3);
+        assert_eq!(fitting_beside(BacklogSize { count: 1, bytes: 60 }, 1, 60, limits), 3);
     }
 }

@@ -92,7 +92,7 @@ async fn release_batch(
     if state.holds_copies(topic, subscriber) {
         let backlog = ports.store.backlog(subscriber).await?;
         let scheduled = ports.store.scheduled(subscriber).await?;
-        let mut budget = BacklogBudget::new(&backlog, scheduled, *ports.backlog.get());
+        let mut budget = BacklogBudget::new(&backlog, scheduled, ports.limits_with(scheduled));
         copies.truncate(copies.iter().take_while(|copy| budget.try_reserve(copy.bytes)).count());
     }
     ports.backfills.release_copies(&copies, ports.deadline()).await?;

@@ -26,7 +26,8 @@ use futures::stream::FuturesUnordered;
 use hub_core::control::{Command, Reply, State};
 use hub_core::job::{Action, JobCursor, JobSpec, ScanPage, scan};
 use hub_core::port::{
-    BackfillStore, BacklogLimits, Clock, IdSource, MessageStore, Replicator, SharedCache, StoreError,
+    BackfillStore, BacklogLimits, BacklogSize, Clock, IdSource, MessageStore, Replicator, SharedCache,
+    StoreError,
 };
 use hub_core::reloadable::Reloadable;
 use hub_core::stats::Recorder;
@@ -63,6 +64,12 @@ pub struct Ports {
 }
 
 impl Ports {
+    /// The limits on all open messages of a target that has these scheduled ones.
+    fn limits_with(&self, scheduled: BacklogSize) -> BacklogLimits {
+        let limits = *self.backlog.get();
+        if self.store.scheduled_limit().is_some() { limits.plus(scheduled) } else { limits }
+    }
+
     /// Reads the next part of a job's messages.
     async fn scan(&self, spec: &JobSpec, cursor: JobCursor, limit: u32) -> Result<ScanPage, StoreError> {
         let state = self.state.borrow().clone();

@@ -15,7 +15,7 @@ use hub_core::job::{
     Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, KeyedList, ScanPage,
 };
 use hub_core::message::{Message, Status};
-use hub_core::port::{Consistency, Scheduled, StoreError};
+use hub_core::port::{BacklogSize, Consistency, StoreError};
 
 use super::Ports;
 use super::budget::BacklogBudget;
@@ -52,7 +52,7 @@ pub(super) struct NextPage {
 pub(super) struct PageReader<'a> {
     ports: &'a Ports,
     /// The scheduled messages of targets, and until when that count is used.
-    scheduled: HashMap<ServiceName, (Scheduled, Instant)>,
+    scheduled: HashMap<ServiceName, (BacklogSize, Instant)>,
     /// How many passes have begun since the last match.
     passes_since_match: u8,
     /// The keys of the messages in the last page.
@@ -293,7 +293,7 @@ impl<'a> PageReader<'a> {
                 scheduled
             }
         };
-        let budget = BacklogBudget::new(&backlog, scheduled, *self.ports.backlog.get());
+        let budget = BacklogBudget::new(&backlog, scheduled, self.ports.limits_with(scheduled));
         builder.budgets.insert(target.clone(), budget);
         Ok(budget)
     }

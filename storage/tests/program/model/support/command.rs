@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// The bounds of every insert.
 pub(crate) const LIMITS: BacklogLimits =
-    BacklogLimits { count: 6, bytes: 120, age: Some(Duration::from_secs(20)) };
+    BacklogLimits { count: 6, bytes: 120, age: Some(Duration::from_secs(20)), is_for_scheduled: false };
 /// How old messages of the test may become, in milliseconds.
 pub(crate) const MAX_AGE: u64 = 40_000;
 /// The retention of every sweep, in milliseconds.

@@ -1,4 +1,4 @@
-//! Targets whose release cannot read a message.
+//! Targets whose release cannot read a message, or that ask for a delay of one.
 
 use hub_core::control::Formats;
 use hub_core::delivery::{DeadReason, RetryPolicy, SettleOutcome};
@@ -113,4 +113,27 @@ async fn retries_alone_bring_back_an_ejected_instance_that_has_the_handler() {
 
     sleep(90 * SECOND).await;
     assert_eq!(count(&harness, Status::Delivered), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delay_of_single_messages_holds_up_no_others_and_is_no_sign_of_load() {
+    let work = Action::Work(Arc::new(Semaphore::new(1_000)), SECOND);
+    let delay = Action::With(423, "retry-after", "60".to_owned());
+    let target = Target::by_request(
+        move |_, body| if body.contains("limited") { delay.clone() } else { work.clone() },
+    )
+    .await;
+    let harness = harness(&[&target.url]).await;
+
+    for _ in 0..200 {
+        harness.send(Message { message_type: "limited".into(), ..harness.message("shop") });
+        harness.send(harness.message("shop"));
+    }
+
+    sleep(10 * SECOND).await;
+    assert_eq!(count(&harness, Status::Delivered), 200);
+    sleep(45 * SECOND).await;
+    assert_eq!(target.requests().len(), 400, "before the delay has passed");
+    sleep(20 * SECOND).await;
+    assert_eq!(target.requests().len(), 600, "after it");
 }

@@ -1,0 +1,72 @@
+//! `GET /services/{name}/flows`.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use hub_core::error::code;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::blocked_keys::readable_target;
+use crate::extract::{Caller, Params};
+use crate::hub::Hub;
+use crate::port_errors::read_problem;
+use crate::problem::Problem;
+
+const MAX_FLOWS: usize = 10;
+
+/// The flows with the most messages that wait for a service.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct WaitingFlowList {
+    /// At most 10, the largest first.
+    items: Vec<WaitingFlow>,
+    /// Whether the figures come from a random sample, which misses small flows.
+    estimated: bool,
+}
+
+/// The messages of one sender and one tenant.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct WaitingFlow {
+    /// The sender.
+    sender_service: String,
+    /// The tenant; left out for the messages that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+    /// How many are open, and neither being delivered nor scheduled for later.
+    waiting: u64,
+}
+
+/// List the largest flows
+///
+/// Shows which senders and tenants have filled a service's backlog.
+#[utoipa::path(
+    get,
+    path = "/api/v1/services/{name}/flows",
+    operation_id = "listServiceFlows",
+    tag = "services",
+    params(("name" = String, Path, description = "The service's name.")),
+    responses((status = 200, description = "The largest flows.", body = WaitingFlowList)),
+)]
+pub(super) async fn list(
+    State(hub): State<Arc<Hub>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    params: Params,
+) -> Result<Json<WaitingFlowList>, Problem> {
+    let name = readable_target(&hub, &caller, &name)?;
+    params.finish()?;
+
+    let deadline = hub.deadline();
+    let sample = hub.store_call(deadline, hub.store.sample_flows(&name)).await.map_err(read_problem)?;
+    if sample.population == 0 && hub.target(&name, deadline).await?.is_none() {
+        return Err(Problem::new(code::NO_SERVICE, format!("no service {name} is registered")));
+    }
+
+    let items = sample.largest_flows().into_iter().take(MAX_FLOWS).map(|(flow, waiting)| WaitingFlow {
+        sender_service: flow.sender.to_string(),
+        tenant: flow.tenant.as_deref().map(String::from),
+        waiting,
+    });
+    Ok(Json(WaitingFlowList { items: items.collect(), estimated: !sample.is_complete }))
+}
