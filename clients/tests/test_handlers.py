@@ -8,7 +8,7 @@ from datetime import datetime
 import pytest
 
 from message_hub import ReplyError
-from support import assert_sees_its_schedule, ended, http, service
+from support import assert_sees_its_schedule, ended, http, service, until
 
 VARIANTS = [
     "python:asgi",
@@ -28,7 +28,7 @@ def target(request, server, tmp_path_factory):
 
 
 def test_a_handler_gets_every_field_of_its_message(hub, target):
-    fields = {"metadata": {"région": "eu"}, "ordering_key": "ada"}
+    fields = {"metadata": {"région": "eu"}, "ordering_key": "ada", "tenant": "Zoë"}
     seen = hub.request(target, "describe.all", {"name": "日本 🎲"}, timeout=120, **fields)
     expected = {
         "type": "describe.all",
@@ -84,6 +84,18 @@ def test_a_failed_message_is_retried_and_a_bug_stays_out_of_its_attempts(hub, ta
         message = hub.call("GET", f"/messages/{sent}?wait=25")
         assert message["reply"]["body"] == 2
         assert "password" not in str(message)
+
+
+def test_a_delay_for_one_message_lets_the_others_pass(hub, target):
+    path = f"/messages/{hub.send(target, 'postpone', True)}"
+    until(lambda: hub.call("GET", path)["status"] == "retrying")
+
+    assert hub.request(target, "echo", 1) == 1
+
+    delayed = hub.call("GET", path)
+    wait = datetime.fromisoformat(delayed["retry_at"]) - datetime.fromisoformat(delayed["created_at"])
+    assert wait.total_seconds() >= 240
+    assert delayed["retry_count"] == 1
 
 
 def test_a_failed_attempt_names_the_code_line_and_the_host(hub, target):

@@ -101,6 +101,8 @@ def test_a_saga_that_the_hub_refuses_fails_before_the_commit(hub, sqlite, argume
         ({"message_type": "a\nb"}, "control characters"),
         ({"delay_seconds": -1}, "whole number"),
         ({"metadata": []}, "must be a dict"),
+        ({"tenant": ""}, "tenant must have 1 to 128 characters"),
+        ({"tenant": "a\nb"}, "control characters"),
         ({"ordering_key": "7", "delay_seconds": 0}, "cannot be combined"),
         ({"ordering_key": "7", "deliver_at": "2020-01-01T00:00:00Z"}, "cannot be combined"),
     ],

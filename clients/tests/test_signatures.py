@@ -47,6 +47,13 @@ def test_a_repeat_is_not_acknowledged_while_the_first_attempt_runs(server, targe
     assert (first.result().status_code, repeat.status_code) == (204, 409)
 
 
+@pytest.mark.parametrize(("only_this", "status"), [(False, 429), (True, 423)])
+def test_the_status_of_a_delay_says_whether_it_is_for_one_message(server, target, only_this, status):
+    response = post(target, *record_delivery(server, "postpone", only_this))
+    assert response.status_code == status
+    assert response.headers["retry-after"] == "240"
+
+
 def test_a_hub_with_another_secret_gets_401(server, hub, target):
     stranger = server.client(unique_name())
     stranger.register(target.url)
@@ -76,7 +83,7 @@ def test_a_body_over_the_limit_gets_413(target):
 
 
 def test_a_content_body_gives_the_handler_the_same_message(server, target):
-    fields = {"metadata": {"note": '100% "é"\n'}, "ordering_key": "a b+ü"}
+    fields = {"metadata": {"note": '100% "é"\n'}, "ordering_key": "a b+ü", "tenant": "Zoë 100%"}
     headers, body = record_delivery(server, "describe ü", [1], body="content", **fields)
     assert body == b"[1]"
     sender = headers["ce-source"]

@@ -12,6 +12,12 @@ from message_hub._outcome import DROPPED_REPLY
 from message_hub._proxies import proxy_for
 
 
+def test_a_retry_of_only_this_message_needs_a_delay():
+    assert Retry(60, only_this=True).after == 60
+    with pytest.raises(ValueError, match="needs a delay"):
+        Retry("busy", only_this=True)
+
+
 @pytest.mark.parametrize("retry", [Retry(60), Retry(timedelta(minutes=1)), Retry("busy", after=60)])
 def test_a_retry_takes_its_delay_in_every_form(retry):
     assert pickle.loads(pickle.dumps(retry)).after == 60

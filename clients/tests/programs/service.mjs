@@ -6,7 +6,16 @@ import { setTimeout } from "node:timers/promises";
 import { createAdaptorServer } from "@hono/node-server";
 import express from "express";
 import Sqlite from "libsql";
-import { Hub, Participant, PostgresDatabase, Receiver, Reject, Retry, SQLiteDatabase } from "message-hub";
+import {
+  Hub,
+  outgoing,
+  Participant,
+  PostgresDatabase,
+  Receiver,
+  Reject,
+  Retry,
+  SQLiteDatabase,
+} from "message-hub";
 import pg from "pg";
 import { z } from "zod";
 
@@ -79,6 +88,10 @@ receiver.on("fail-once", ({ attempt, content }) => {
   if (attempt === 1)
     throw { retry: new Retry(), later: new Retry({ afterSeconds: 1 }), bug: new Error("password") }[content];
   return attempt;
+});
+
+receiver.on("postpone", ({ content }) => {
+  throw new Retry({ afterSeconds: 240, onlyThis: content });
 });
 
 receiver.on("job", async ({ content, signal }) => {
@@ -197,6 +210,41 @@ receiver.on(
   "credit",
   database.once(async ({ content }, db) => void (await effect(db, `credit ${content}`))),
 );
+
+const oneStep = (target, type) => [
+  { name: "a", target_service: target, action: { message_type: type, content: 1 } },
+];
+
+receiver.on("forward", async ({ content: { target, tenant } }) => {
+  await hub.send(target, "send", 1, { tenant });
+  await hub.publish(`${target}.events`, "publish", 1, { tenant });
+  await hub.request(target, "request", 1, { tenant });
+  await hub.sendBatch([{ target_service: target, message_type: "batch", content: 1, tenant }]);
+  await hub.startSaga(oneStep(target, "saga"), { tenant });
+
+  await hub.transaction((transaction) => {
+    transaction.enlist(target);
+    transaction.send(target, "transaction", 1, { tenant });
+  });
+
+  await database.outbox(hub, async (db, outbox) => {
+    outbox.send(target, "held", 1, { tenant });
+    await outgoing(db).send(target, "table", 1, { tenant });
+    await outgoing(db).startSaga(oneStep(target, "table-saga"), { tenant });
+  });
+});
+
+receiver.on("forward-with-key", async ({ content: target }) => {
+  const key = (name) => ({ idempotencyKey: `${name}-${target}` });
+  const item = { target_service: target, message_type: "batch", content: 1 };
+
+  await hub.transaction((transaction) => transaction.send(target, "transaction", 1), key("transaction"));
+  return {
+    send: await hub.send(target, "send", 1, key("send")),
+    batch: await hub.sendBatch([item], key("batch")),
+    saga: await hub.startSaga(oneStep(target, "saga"), key("saga")),
+  };
+});
 
 if (mode === "pull") {
   await hub.consume(receiver, {

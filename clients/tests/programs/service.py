@@ -15,7 +15,17 @@ from datetime import timedelta
 from functools import cache
 from pathlib import Path
 
-from message_hub import AsyncHub, Hub, Participant, PostgresDatabase, Receiver, Reject, Retry, SQLiteDatabase
+from message_hub import (
+    AsyncHub,
+    Hub,
+    Participant,
+    PostgresDatabase,
+    Receiver,
+    Reject,
+    Retry,
+    SQLiteDatabase,
+    outgoing,
+)
 
 mode = sys.argv[1]
 
@@ -88,6 +98,11 @@ def fail_once(message):
     if message.attempt == 1:
         raise {"retry": Retry(), "later": Retry(after=1), "bug": StopIteration("password")}[message.content]
     return message.attempt
+
+
+@receiver.on("postpone")
+def postpone(message):
+    raise Retry(after=240, only_this=message.content)
 
 
 def job(message):
@@ -222,6 +237,44 @@ def transfer(message, db):
 
 
 receiver.on("credit")(database.once(lambda message, db: effect(db, f"credit {message.content}")))
+
+
+def one_step(target, message_type):
+    return [{"name": "a", "target_service": target, "action": {"message_type": message_type, "content": 1}}]
+
+
+@receiver.on("forward")
+def forward(message):
+    target, tenant = message.content["target"], message.content["tenant"]
+    hub.send(target, "send", 1, tenant=tenant)
+    hub.publish(f"{target}.events", "publish", 1, tenant=tenant)
+    hub.request(target, "request", 1, tenant=tenant)
+    hub.send_batch([{"target_service": target, "message_type": "batch", "content": 1, "tenant": tenant}])
+    hub.start_saga(one_step(target, "saga"), tenant=tenant)
+
+    with hub.transaction() as transaction:
+        transaction.enlist(target)
+        transaction.send(target, "transaction", 1, tenant=tenant)
+
+    with database.outbox(hub) as (db, outbox):
+        outbox.send(target, "held", 1, tenant=tenant)
+        outgoing(db).send(target, "table", 1, tenant=tenant)
+        outgoing(db).start_saga(one_step(target, "table-saga"), tenant=tenant)
+
+
+@receiver.on("forward-with-key")
+async def forward_with_key(message):
+    target = message.content
+    item = {"target_service": target, "message_type": "batch", "content": 1}
+
+    async with AsyncHub(hub.service) as client:
+        async with client.transaction(idempotency_key=f"transaction-{target}") as transaction:
+            transaction.send(target, "transaction", 1)
+        return {
+            "send": await client.send(target, "send", 1, idempotency_key=f"send-{target}"),
+            "batch": await client.send_batch([item], idempotency_key=f"batch-{target}"),
+            "saga": await client.start_saga(one_step(target, "saga"), idempotency_key=f"saga-{target}"),
+        }
 
 
 def die_if(condition):

@@ -3,7 +3,8 @@
 import { mayConfirm } from "./commits.js";
 import { codes, hasCode, NotAcceptedError } from "./errors.js";
 import { stringify } from "./json.js";
-import { toInput, type MessageOptions } from "./message.js";
+import { toInput } from "./message-input.js";
+import type { MessageOptions } from "./message.js";
 import type { Schemas } from "./schema.js";
 import { traceSend } from "./tracing.js";
 import { newKey, path, type Transport } from "./transport.js";

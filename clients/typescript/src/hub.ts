@@ -4,7 +4,9 @@ import { Outbox, Transaction } from "./batches.js";
 import { inRange, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
 import { Consumer, type ConsumeOptions } from "./consumer.js";
 import { startHeartbeats } from "./heartbeats.js";
-import { toInput, type MessageOptions, type Recipient } from "./message.js";
+import { toInput, type Recipient } from "./message-input.js";
+import type { MessageOptions } from "./message.js";
+import { withTenant } from "./propagation.js";
 import type { Receiver } from "./receiver.js";
 import { awaitReply } from "./replies.js";
 import { awaitSaga, toSagaInput, type SagaOptions } from "./sagas.js";
@@ -74,7 +76,9 @@ export class Hub {
 
   /** Sends up to 1,000 messages, of which the hub accepts all or none. Resolves to their ids. */
   async sendBatch(messages: Iterable<BatchMessage>, options: CallOptions = {}): Promise<string[]> {
-    const inputs = Array.from(messages, (message) => ({ sender_service: this.service, ...message }));
+    const inputs = Array.from(messages, (message) =>
+      withTenant({ sender_service: this.service, ...message }),
+    );
     if (inputs.length === 0) return [];
 
     const { results } = await traceSend(inputs, () =>
@@ -178,9 +182,9 @@ export class Hub {
   /** Starts a saga. Resolves to its id once it is durable; the hub runs it from there. */
   async startSaga(
     steps: Schemas["SagaStepInput"][],
-    { timeoutSeconds, onEnd, ...options }: SagaOptions & CallOptions = {},
+    { timeoutSeconds, onEnd, tenant, ...options }: SagaOptions & CallOptions = {},
   ): Promise<string> {
-    const body = { sender_service: this.service, ...toSagaInput(steps, { timeoutSeconds, onEnd }) };
+    const body = { sender_service: this.service, ...toSagaInput(steps, { timeoutSeconds, onEnd, tenant }) };
     const saga = await traceSend([], () => this.call<Schemas["SagaView"]>("POST", "/sagas", body, options));
     return saga.id;
   }

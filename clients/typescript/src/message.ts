@@ -6,6 +6,8 @@ import type { Schemas } from "./schema.js";
 export interface MessageOptions {
   idempotencyKey?: string;
   orderingKey?: string;
+  /** Whom the message is for, such as a customer. Default in a handler: the tenant of its message. */
+  tenant?: string;
   metadata?: Record<string, unknown>;
   priority?: number;
   delaySeconds?: number;
@@ -35,6 +37,7 @@ export interface Message<Content = unknown> {
   createdAt: Date;
   attempt: number;
   orderingKey?: string;
+  tenant?: string;
   topic?: string;
   publicationId?: string;
   traceparent?: string;
@@ -48,16 +51,25 @@ export interface Message<Content = unknown> {
 /** Its result is the reply. */
 export type Handler<Content = unknown> = (message: Message<Content>) => unknown;
 
-/** Throw it to get the message again: in `afterSeconds`, or after the service's backoff. */
+/**
+ * Throw it to get the message again: in `afterSeconds`, or after the service's backoff.
+ *
+ * With push, a delay pauses the whole instance. With `onlyThis`, other messages go on, as with pull.
+ */
 export class Retry extends Error {
   override name = "Retry";
   readonly afterSeconds: number | undefined;
+  readonly onlyThis: boolean;
 
-  constructor(options: { reason?: string; afterSeconds?: number } = {}) {
+  constructor(options: { reason?: string; afterSeconds?: number; onlyThis?: boolean } = {}) {
     if (typeof options !== "object") throw new TypeError("write new Retry({ reason, afterSeconds })");
     if (Number.isNaN(Number(options.afterSeconds ?? 0))) throw new TypeError("afterSeconds must be a number");
+    if (options.onlyThis && typeof options.afterSeconds !== "number")
+      throw new TypeError("onlyThis needs a delay: new Retry({ afterSeconds: 60, onlyThis: true })");
+
     super(options.reason ?? "the handler asked for a retry");
     this.afterSeconds = options.afterSeconds;
+    this.onlyThis = options.onlyThis ?? false;
   }
 }
 
@@ -66,25 +78,9 @@ export class Reject extends Error {
   override name = "Reject";
 }
 
-export type Recipient = { target_service: string } | { topic: string };
 export type Envelope = Omit<Schemas["ReceivedMessage"], "lease_until" | "target_service"> & {
   target_service?: string;
 };
-
-/** The body of a send. The hub refuses an option that it does not know. */
-export function toInput(
-  sender: string | undefined,
-  recipient: Recipient,
-  type: string,
-  content: unknown,
-  options: MessageOptions,
-): Schemas["MessageInput"] {
-  // Sorted, because a repeat must have the same bytes.
-  const fields = (Object.keys(options) as (keyof MessageOptions)[])
-    .sort()
-    .map((name) => [name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`), options[name]] as const);
-  return { sender_service: sender, ...recipient, message_type: type, content, ...Object.fromEntries(fields) };
-}
 
 export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
   const { schedule } = envelope;
@@ -97,6 +93,7 @@ export function fromEnvelope(envelope: Envelope): Omit<Message, "signal"> {
     createdAt: new Date(envelope.created_at),
     attempt: envelope.attempt,
     orderingKey: envelope.ordering_key ?? undefined,
+    tenant: envelope.tenant ?? undefined,
     topic: envelope.topic ?? undefined,
     publicationId: envelope.publication_id ?? undefined,
     traceparent: envelope.traceparent ?? undefined,

@@ -28,6 +28,8 @@ export interface Failure {
   reason: string;
   /** Without it, the service's backoff applies. */
   delaySeconds?: number;
+  /** Whether the instance takes other messages during the delay. */
+  onlyThis?: boolean;
   /** From 0.5 on, the hub acts on this instead of `kind`. */
   unreadable?: UnreadablePart;
 }
@@ -51,6 +53,7 @@ export function classify(id: string, error: unknown, logger: Logger): Failure {
       reason,
       unreadable,
       delaySeconds: after && Math.ceil(Math.min(Math.max(after, 0), MAX_DELAY_SECONDS)),
+      onlyThis: error.onlyThis,
     };
   }
 

@@ -39,12 +39,14 @@ const object = rule(
 );
 const messageType = printableText(100);
 const idempotencyKey = text(255);
+const tenant = printableText(128);
 const priority = integer(0, 9);
 const maxRetries = integer(0, 100);
 
 const messageOptions = fields({}, {
   idempotencyKey,
   orderingKey: printableText(128),
+  tenant,
   metadata,
   priority,
   delaySeconds: integer(0, YEAR_SECONDS),
@@ -59,6 +61,7 @@ const sagaOptions = fields({}, {
   idempotencyKey,
   timeoutSeconds: integer(1, 604_800),
   onEnd: fields({ message_type: messageType }, { context: json }),
+  tenant,
 } satisfies Record<keyof SagaOptions, Check>);
 
 const stepMessage = fields(

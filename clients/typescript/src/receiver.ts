@@ -162,9 +162,10 @@ function toResponse(outcome: Outcome): Response {
   if (typeof outcome === "string")
     return new Response(outcome, { headers: { "content-type": "application/json" } });
 
-  const { kind, reason, delaySeconds, unreadable } = outcome;
-  if (delaySeconds) return errorResponse(429, reason, { "retry-after": String(delaySeconds) });
-  // Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
+  const { kind, reason, delaySeconds, onlyThis, unreadable } = outcome;
+  if (delaySeconds)
+    return errorResponse(onlyThis ? 423 : 429, reason, { "retry-after": String(delaySeconds) });
+  // Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.
   return errorResponse(
     { rejected: 422, retry: 409, error: 500 }[kind],
     reason,

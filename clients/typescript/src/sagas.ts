@@ -1,5 +1,6 @@
 /** The request that starts a saga, and the wait for its end. */
 
+import { withTenant } from "./propagation.js";
 import { MAX_WAIT_MS } from "./replies.js";
 import type { Schemas } from "./schema.js";
 import { path, type Transport } from "./transport.js";
@@ -11,6 +12,8 @@ export interface SagaOptions {
   timeoutSeconds?: number;
   /** The message that this service gets once the saga is completed or compensated. Its content is a `SagaEnd`. */
   onEnd?: Schemas["SagaEndInput"];
+  /** The tenant of all its messages. Default in a handler: the tenant of the handled message. */
+  tenant?: string;
 }
 
 /** How a saga has ended. `context` is that of `onEnd`. */
@@ -22,9 +25,9 @@ export const SAGA_ACTIVE = ["running", "compensating"];
 /** The body of a start, without its sender. */
 export function toSagaInput(
   steps: Schemas["SagaStepInput"][],
-  { timeoutSeconds, onEnd }: SagaOptions,
+  { timeoutSeconds, onEnd, tenant }: SagaOptions,
 ): Schemas["SagaInput"] {
-  return { timeout_seconds: timeoutSeconds, steps, on_end: onEnd };
+  return withTenant({ timeout_seconds: timeoutSeconds, steps, on_end: onEnd, tenant });
 }
 
 /** Short waits leave time to fail over if a node hangs. */

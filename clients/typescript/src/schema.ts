@@ -302,7 +302,7 @@ export interface components {
      * @description The limit of a backlog.
      * @enum {string}
      */
-    BacklogBound: "count" | "bytes" | "age";
+    BacklogBound: "count" | "bytes" | "age" | "scheduled";
     /** @description The backlog of a service, from counters. */
     BacklogView: {
       /**
@@ -332,6 +332,11 @@ export interface components {
       depth: number;
       /**
        * Format: int64
+       * @description Open messages that workers have, or could take now. While the service is paused, only those that they have.
+       */
+      due?: number;
+      /**
+       * Format: int64
        * @description Open messages that are being delivered.
        */
       in_flight: number;
@@ -347,6 +352,11 @@ export interface components {
       oldest_age_s: number;
       /** @description Open sagas that may still send it an action or a compensation. */
       open_sagas?: number;
+      /**
+       * Format: int64
+       * @description Open messages that their senders have scheduled for later.
+       */
+      scheduled?: number;
       /** @description The schedules that send to it. */
       schedules?: string[];
       /** @description The service. */
@@ -1140,6 +1150,8 @@ export interface components {
       sender_service: string;
       /** @description Your service. */
       target_service: string;
+      /** @description Its tenant, if it has one. */
+      tenant?: string | null;
       /** @description The topic, if this is a copy of a publication. */
       topic?: string | null;
     };
@@ -1858,6 +1870,8 @@ export interface components {
       status?: components["schemas"]["MessageStatus"] | string | null;
       /** @description Dead letters only: with exactly this `target_reason`; `none`: without one. */
       target_reason?: string | null;
+      /** @description Of this tenant. */
+      tenant?: string | null;
     };
     /**
      * @description A job for many messages.
@@ -2162,6 +2176,11 @@ export interface components {
       sender_service?: string | null;
       /** @description Target service. Required, unless there is a `topic`. */
       target_service?: string | null;
+      /**
+       * @description On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one with many. A repeat with
+       *     the same idempotency key may have another.
+       */
+      tenant?: string | null;
       /** @description The topic to publish to, instead of a `target_service`. Each subscriber gets a copy. */
       topic?: string | null;
       /**
@@ -2325,6 +2344,8 @@ export interface components {
       target_reason?: string | null;
       /** @description Target service. */
       target_service: string;
+      /** @description On whose behalf it is sent. */
+      tenant?: string | null;
       /** @description The topic, if this is a subscriber's copy of a publication. */
       topic?: string | null;
       /** @description The id of its trace, if it was sent with a `traceparent` or the hub records traces. */
@@ -2681,7 +2702,7 @@ export interface components {
     };
     /** @description A problem as it is written. */
     Problem: {
-      /** @description Which bound of the target's backlog is reached: `count`, `bytes` or `age`. */
+      /** @description Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`. */
       bound?: components["schemas"]["BacklogBound"] | string | null;
       /**
        * @description The stable code; `message-hub explain` shows the cause and the solution.
@@ -2830,6 +2851,8 @@ export interface components {
       sender_service: string;
       /** @description Your service. */
       target_service: string;
+      /** @description On whose behalf it is sent. */
+      tenant?: string | null;
       /** @description The topic, if this is a copy of a publication. */
       topic?: string | null;
       /** @description The trace that it belongs to, as in the header of a push. */
@@ -3212,6 +3235,8 @@ export interface components {
       sender_service?: string | null;
       /** @description The steps, in order. */
       steps: components["schemas"]["SagaStepInput"][];
+      /** @description The tenant of all its messages. */
+      tenant?: string | null;
       /**
        * Format: int32
        * @description The time for all actions before the pivot; default 300. After that, the saga compensates.
@@ -3549,6 +3574,8 @@ export interface components {
       sender_service?: string;
       /** @description Target service. Required, unless there is a `topic`. */
       target_service?: string | null;
+      /** @description On whose behalf it is sent. */
+      tenant?: string | null;
       /** @description The topic to publish to. */
       topic?: string | null;
       /**
@@ -4418,6 +4445,25 @@ export interface components {
       | "fan_out"
       | "backfill"
       | "operator";
+    /** @description The messages of one sender and one tenant. */
+    WaitingFlow: {
+      /** @description The sender. */
+      sender_service: string;
+      /** @description The tenant; left out for the messages that have none. */
+      tenant?: string | null;
+      /**
+       * Format: int64
+       * @description How many are open, and neither being delivered nor scheduled for later.
+       */
+      waiting: number;
+    };
+    /** @description The flows with the most messages that wait for a service. */
+    WaitingFlowList: {
+      /** @description Whether the figures come from a random sample, which misses small flows. */
+      estimated: boolean;
+      /** @description At most 10, the largest first. */
+      items: components["schemas"]["WaitingFlow"][];
+    };
     /** @description What a message waits for. */
     WaitingFor: {
       /**

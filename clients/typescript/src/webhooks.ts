@@ -93,6 +93,7 @@ function cloudEvent(headers: HeaderValues, content: unknown): Envelope {
     created_at: attribute("time"),
     attempt: Number(attribute("attempt")),
     ordering_key: optional("orderingkey"),
+    tenant: optional("tenant"),
     topic: optional("topic"),
     publication_id: optional("publicationid"),
     schedule:

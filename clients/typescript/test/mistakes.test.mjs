@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import Sqlite from "libsql";
-import { Database, outgoing, Participant, Receiver, SQLiteDatabase } from "message-hub";
+import { Database, outgoing, Participant, Receiver, Retry, SQLiteDatabase } from "message-hub";
 import { deliver } from "message-hub/testing";
 import { z } from "zod";
 
@@ -53,6 +53,10 @@ test("a second once, a raw connection and the bare steps of a participant cause 
   assert.match(steps, /new Participant/);
 });
 
+test("a retry of only this message needs a delay", () => {
+  assert.throws(() => new Retry({ onlyThis: true }), /needs a delay/);
+});
+
 test("outgoing refuses a message that no hub accepts", async () => {
   const send = (...args) => database.transaction((db) => outgoing(db).send(...args));
 
@@ -61,6 +65,7 @@ test("outgoing refuses a message that no hub accepts", async () => {
   await assert.rejects(send("mail", "t"), /content must be a JSON value/);
   for (const [options, error] of [
     [{ priority: 10 }, /priority must/],
+    [{ tenant: "" }, /tenant must be a string of 1 to 128/],
     [{ delaySeconds: 0.5 }, /whole number/],
     [{ deliverAt: Date.now() }, /must be a Date/],
     [{ metadata: { correlation_id: 7 } }, /correlation_id must be a string/],
@@ -93,6 +98,7 @@ test("outgoing refuses a saga that no hub accepts", async () => {
   }
   await assert.rejects(start([pivot], { timeoutSeconds: 0 }), /timeoutSeconds must/);
   await assert.rejects(start([pivot], { idempotencyKey: "" }), /idempotencyKey must/);
+  await assert.rejects(start([pivot], { tenant: "a\nb" }), /tenant must have no control/);
   await assert.rejects(start([pivot], { onEnd: { messageType: "t" } }), /onEnd can have message_type/);
 
   await start(twenty, { timeoutSeconds: 604_800, onEnd: { message_type: "t" } });

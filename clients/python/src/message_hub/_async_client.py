@@ -185,12 +185,13 @@ class AsyncHub:
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
         on_end: SagaEndInput | None = None,
+        tenant: str | None = None,
     ) -> str:
         """Starts a saga. Returns its id once it is durable; the hub runs it from there.
 
         With `on_end`, this service gets a message of that type when the saga is completed or compensated.
         """
-        call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, idempotency_key)
+        call = _calls.start_saga(self.service, steps, timeout_seconds, on_end, tenant, idempotency_key)
         saga = await self._transport.run(call)
         return str(saga["id"])
 

@@ -14,6 +14,7 @@ from ._direct_writes import warn_in_transaction
 from ._errors import ReplyError, ReplyTimeoutError
 from ._json import loads
 from ._outcome import DROPPED_REPLY
+from ._tracing import with_tenant
 from ._validation import InvalidError, validator
 from .types import (
     BreakerInput,
@@ -43,6 +44,7 @@ class MessageOptions(TypedDict, total=False):
 
     idempotency_key: str
     ordering_key: str
+    tenant: str | None
     metadata: Mapping[str, Any]
     priority: int
     delay_seconds: int
@@ -122,13 +124,14 @@ def message(
     sender: str, recipient: Mapping[str, str], message_type: str, content: object, options: MessageOptions
 ) -> dict[str, Any]:
     # Sorted, because a repeat must have the same bytes.
-    return {
+    body = {
         "sender_service": sender,
         **recipient,
         "message_type": message_type,
         "content": content,
         **dict(sorted(options.items())),
     }
+    return with_tenant(body)
 
 
 def send(
@@ -140,8 +143,8 @@ def send(
 
 
 def send_batch(sender: str, messages: Sequence[MessageInput], key: str | None) -> Call:
-    body = {"messages": [{"sender_service": sender, **dict(sorted(one.items()))} for one in messages]}
-    return _write("/messages/batch?atomic=true", body, key, destination=destination(messages))
+    items = [with_tenant({"sender_service": sender, **dict(sorted(one.items()))}) for one in messages]
+    return _write("/messages/batch?atomic=true", {"messages": items}, key, destination=destination(messages))
 
 
 def destination(messages: Sequence[Mapping[str, Any]]) -> str:
@@ -186,13 +189,16 @@ def subscribe(
 
 
 def saga(
-    steps: Sequence[SagaStepInput], timeout_seconds: int | None, on_end: SagaEndInput | None
+    steps: Sequence[SagaStepInput],
+    timeout_seconds: int | None,
+    on_end: SagaEndInput | None,
+    tenant: str | None,
 ) -> dict[str, object]:
-    body: dict[str, object] = {"timeout_seconds": timeout_seconds, "steps": steps}
+    body: dict[str, object] = {"timeout_seconds": timeout_seconds, "steps": steps, "tenant": tenant}
     # A hub before 0.5 refuses the field, even as null.
     if on_end is not None:
         body["on_end"] = on_end
-    return body
+    return with_tenant(body)
 
 
 def start_saga(
@@ -200,9 +206,10 @@ def start_saga(
     steps: Sequence[SagaStepInput],
     timeout_seconds: int | None,
     on_end: SagaEndInput | None,
+    tenant: str | None,
     key: str | None,
 ) -> Call:
-    body = {"sender_service": sender, **saga(steps, timeout_seconds, on_end)}
+    body = {"sender_service": sender, **saga(steps, timeout_seconds, on_end, tenant)}
     return _write("/sagas", body, key)
 
 

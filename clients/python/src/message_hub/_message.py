@@ -53,6 +53,7 @@ class Message(Generic[ContentT]):
     schedule: ScheduleRun | None = None
     tracestate: str | None = None
     target: str | None = None
+    tenant: str | None = None
 
     def raise_if_aborted(self) -> None:
         """Stops a long handler that has timed out, was cut off by a shutdown, or has lost its lease."""
@@ -66,12 +67,18 @@ class Retry(Exception):
     """Raise it to get the message again: in `after` seconds, or after the service's backoff.
 
     `Retry(60)` is short for `Retry(after=60)`.
+    With push, a delay pauses the whole instance. With `only_this`, other messages go on, as with pull.
     """
 
     _DEFAULT_REASON = "the handler asked for a retry"
+    only_this = False
 
     def __init__(
-        self, reason: str | float | timedelta = _DEFAULT_REASON, *, after: float | timedelta | None = None
+        self,
+        reason: str | float | timedelta = _DEFAULT_REASON,
+        *,
+        after: float | timedelta | None = None,
+        only_this: bool = False,
     ) -> None:
         if after is None and isinstance(reason, int | float | timedelta):
             after = reason
@@ -81,6 +88,10 @@ class Retry(Exception):
         self.after = after.total_seconds() if isinstance(after, timedelta) else after
         if self.after is not None and math.isnan(self.after):
             raise ValueError("after must be a number of seconds")
+
+        if only_this and self.after is None:
+            raise ValueError("only_this needs a delay: Retry(after=60, only_this=True)")
+        self.only_this = only_this
 
 
 class Reject(Exception):
@@ -103,6 +114,7 @@ def from_envelope(envelope: Mapping[str, Any]) -> Message:
         traceparent=envelope.get("traceparent"),
         tracestate=envelope.get("tracestate"),
         target=envelope.get("target_service"),
+        tenant=envelope.get("tenant"),
         saga=SagaContext(saga["id"], saga["step"], saga["phase"], saga["replies"]) if saga else None,
         schedule=ScheduleRun(schedule["name"], parse_time(schedule["scheduled_at"])) if schedule else None,
     )

@@ -34,6 +34,8 @@ class Failure:
     # Seconds until the retry; `None` leaves that to the service's backoff.
     delay: int | None = None
     unreadable: Part | None = None
+    # Whether the instance takes other messages during the delay.
+    only_this: bool = False
 
     def headers(self) -> dict[str, str]:
         return {UNREADABLE_HEADER: self.unreadable} if self.unreadable else {}
@@ -48,9 +50,9 @@ def classify(message_id: str, error: BaseException) -> Failure:
             )
         case Reject():
             return Failure("rejected", _reason(error))
-        case Retry(after=after):
+        case Retry(after=after, only_this=only_this):
             delay = None if after is None else math.ceil(min(max(after, 0), _MAX_DELAY_SECONDS))
-            return Failure("retry", _reason(error), delay)
+            return Failure("retry", _reason(error), delay, only_this=only_this)
         case CutOffError():
             logger.warning("%s is not done: %s", message_id, error)
             return Failure("retry", str(error), 0)

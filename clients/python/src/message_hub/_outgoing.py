@@ -16,7 +16,7 @@ from ._json import dumps, loads
 from ._outgoing_checks import check_message, check_saga
 from ._pruning import timestamp_before
 from ._scope import Scope, open_scopes
-from ._tracing import Inherited, inherited, producer_span
+from ._tracing import Inherited, inherited, producer_span, with_tenant
 from .types import SagaEndInput, SagaStepInput
 
 logger = logging.getLogger("message_hub")
@@ -66,9 +66,10 @@ class Outgoing:
         timeout_seconds: int | None = None,
         idempotency_key: str | None = None,
         on_end: SagaEndInput | None = None,
+        tenant: str | None = None,
     ) -> None:
         """Adds the start of a saga. It has no id before the commit: use `on_end` to learn how it ends."""
-        row: dict[str, object] = {"saga": saga(steps, timeout_seconds, on_end)}
+        row: dict[str, object] = {"saga": saga(steps, timeout_seconds, on_end, tenant)}
         if idempotency_key is not None:
             # So that the key names the same saga as in `Hub.start_saga`.
             row["idempotency_key"] = header_key(idempotency_key)
@@ -81,7 +82,7 @@ class Outgoing:
         if unknown := options.keys() - MessageOptions.__optional_keys__:
             raise TypeError(f"a message has no option {min(unknown)}")
 
-        row = message | dict(sorted(options.items()))
+        row = with_tenant(message | dict(sorted(options.items())))
         # The content can be large, and no check reads it.
         fields = loads(dumps(row | {"content": None}))
         check_message(fields)

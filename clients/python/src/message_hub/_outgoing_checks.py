@@ -12,7 +12,7 @@ from ._json import dumps
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,99}")
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
-_MAX_CHARS = {"message_type": 100, "idempotency_key": 255, "ordering_key": 128}
+_MAX_CHARS = {"message_type": 100, "idempotency_key": 255, "ordering_key": 128, "tenant": 128}
 _RANGES = {
     "priority": (0, 9),
     "max_retries": (0, 100),
@@ -42,7 +42,7 @@ def check_message(row: dict[str, Any]) -> None:
 def check_saga(row: dict[str, Any]) -> None:
     _check_fields(row, "", ["saga"], ["idempotency_key"])
     saga = row["saga"]
-    _check_fields(saga, "", ["steps"], ["timeout_seconds", "on_end"])
+    _check_fields(saga, "", ["steps"], ["timeout_seconds", "on_end", "tenant"])
     _check_steps(saga["steps"])
     if "on_end" in saga:
         _check_fields(saga["on_end"], "on_end.", ["message_type"], ["context"])

@@ -162,8 +162,9 @@ def _respond(call_id: str, result: Result) -> Response:
 
     failure = classify(call_id, result)
     if failure.delay:
-        return Response.error(429, failure.reason, {"retry-after": str(failure.delay)})
-    # Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
+        status = 423 if failure.only_this else 429
+        return Response.error(status, failure.reason, {"retry-after": str(failure.delay)})
+    # Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.
     status = {"rejected": 422, "retry": 409, "error": 500}[failure.kind]
     return Response.error(status, failure.reason, failure.headers())
 

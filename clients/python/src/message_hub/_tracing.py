@@ -1,7 +1,7 @@
-"""Passes the trace and the correlation id on, and makes spans if the application uses OpenTelemetry."""
+"""Passes the trace, correlation id and tenant on, and makes spans if the application uses OpenTelemetry."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, NamedTuple, TypeVar
@@ -51,6 +51,7 @@ class _Recorder:
 
 # From the message whose handler runs this code.
 _received: ContextVar[Inherited | None] = ContextVar("message_hub_received", default=None)
+_received_tenant: ContextVar[str | None] = ContextVar("message_hub_received_tenant", default=None)
 
 
 def inherited() -> Inherited:
@@ -60,6 +61,18 @@ def inherited() -> Inherited:
     if _trace_api():
         _propagator().inject(carrier)
     return Inherited(**carrier, correlation_id=received.correlation_id) if carrier else received
+
+
+def with_tenant(body: Mapping[str, Any]) -> dict[str, Any]:
+    """The body of a message or saga, with its own tenant or else that of the handled message.
+
+    The hub ignores this field when it compares a repeat. One before 0.5 refuses it, even as null.
+    """
+    fields = dict(body)
+    tenant = fields.pop("tenant", None)
+    if tenant is None:
+        tenant = _received_tenant.get()
+    return fields if tenant is None else fields | {"tenant": tenant}
 
 
 def producer_span(destination: str | None, message_type: str | None) -> AbstractContextManager[_Recorder]:
@@ -78,10 +91,12 @@ def consumer_span(message: Message) -> Iterator[_Recorder]:
     received = Inherited(message.traceparent, message.tracestate, correlation_id)
 
     token = _received.set(received)
+    tenant_token = _received_tenant.set(message.tenant)
     try:
         with _process_span(message, received) if _trace_api() else nullcontext(_Recorder()) as record:
             yield record
     finally:
+        _received_tenant.reset(tenant_token)
         _received.reset(token)
 
 

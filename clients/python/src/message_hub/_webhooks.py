@@ -81,6 +81,7 @@ def _cloud_event(headers: dict[str, str], content: object) -> dict[str, Any]:
         "created_at": event["time"],
         "attempt": int(event["attempt"]),
         "ordering_key": event.get("orderingkey"),
+        "tenant": event.get("tenant"),
         "topic": event.get("topic"),
         "publication_id": event.get("publicationid"),
         "schedule": {"name": event["schedule"], "scheduled_at": event["scheduledat"]}

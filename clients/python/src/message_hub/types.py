@@ -85,7 +85,7 @@ class BackfillView(TypedDict):
     status: str
 
 
-BacklogBound: TypeAlias = Literal['count', 'bytes', 'age']
+BacklogBound: TypeAlias = Literal['count', 'bytes', 'age', 'scheduled']
 
 
 class BacklogView(TypedDict):
@@ -98,10 +98,12 @@ class BacklogView(TypedDict):
     dead_letters: int
     delivered_total: int
     depth: int
+    due: NotRequired[int]
     in_flight: int
     oldest: NotRequired[str | None]
     oldest_age_s: float
     open_sagas: NotRequired[int]
+    scheduled: NotRequired[int]
     schedules: NotRequired[list[str]]
     service: str
 
@@ -563,6 +565,7 @@ class MessageInput(TypedDict):
     priority: NotRequired[int | None]
     sender_service: NotRequired[str | None]
     target_service: NotRequired[str | None]
+    tenant: NotRequired[str | None]
     topic: NotRequired[str | None]
     transaction_id: NotRequired[str | None]
     ttl_seconds: NotRequired[int | None]
@@ -1007,6 +1010,7 @@ class ScheduleMessage(TypedDict):
     priority: NotRequired[int | None]
     sender_service: NotRequired[str]
     target_service: NotRequired[str | None]
+    tenant: NotRequired[str | None]
     topic: NotRequired[str | None]
     ttl_seconds: NotRequired[int | None]
 
@@ -1326,6 +1330,25 @@ WaitReason: TypeAlias = Literal[
     'backfill',
     'operator',
 ]
+
+
+class WaitingFlow(TypedDict):
+    """
+    The messages of one sender and one tenant.
+    """
+
+    sender_service: str
+    tenant: NotRequired[str | None]
+    waiting: int
+
+
+class WaitingFlowList(TypedDict):
+    """
+    The flows with the most messages that wait for a service.
+    """
+
+    estimated: bool
+    items: list[WaitingFlow]
 
 
 class WaitingFor(TypedDict):
@@ -1830,6 +1853,7 @@ class JobFilter(TypedDict):
     service: NotRequired[str | None]
     status: NotRequired[MessageStatus | str | None]
     target_reason: NotRequired[str | None]
+    tenant: NotRequired[str | None]
 
 
 class JobInput(TypedDict):
@@ -2056,6 +2080,7 @@ class SagaInput(TypedDict):
     on_end: NotRequired[SagaEndInput | None]
     sender_service: NotRequired[str | None]
     steps: list[SagaStepInput]
+    tenant: NotRequired[str | None]
     timeout_seconds: NotRequired[int | None]
 
 
@@ -2447,6 +2472,7 @@ class DeliveredMessage(TypedDict):
     schedule: NotRequired[ScheduleOrigin | None]
     sender_service: str
     target_service: str
+    tenant: NotRequired[str | None]
     topic: NotRequired[str | None]
 
 
@@ -2509,6 +2535,7 @@ class MessageView(TypedDict):
     status: MessageStatus | str
     target_reason: NotRequired[str | None]
     target_service: str
+    tenant: NotRequired[str | None]
     topic: NotRequired[str | None]
     trace_id: NotRequired[str | None]
     waiting_for: NotRequired[WaitingFor | None]
@@ -2532,6 +2559,7 @@ class ReceivedMessage(TypedDict):
     schedule: NotRequired[ScheduleOrigin | None]
     sender_service: str
     target_service: str
+    tenant: NotRequired[str | None]
     topic: NotRequired[str | None]
     traceparent: NotRequired[str | None]
     tracestate: NotRequired[str | None]

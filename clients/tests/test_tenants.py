@@ -1,0 +1,67 @@
+"""What a handler sends has the tenant of its message, unless it names its own."""
+
+import json
+
+import pytest
+
+from support import http_server, pull_service, service, unique_name, until
+
+WAYS = ["send", "publish", "request", "batch", "saga", "transaction", "held", "table", "table-saga"]
+
+
+@pytest.fixture(scope="module", params=["python:asgi", "python:pull", "node:express", "node:pull"])
+def forwarder(request, server, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("service")
+    with service(server, request.param, folder) as process:
+        # Once it has replied, its tables exist.
+        server.client("tester").request(process.name, "echo", None, timeout=120)
+        server.relay(folder / "service.db", sender=process.name)
+        yield process.name
+
+
+@pytest.fixture
+def recorder(server):
+    """A service that subscribes to the topic `NAME.events`, and the tenant that it has got with each type."""
+    tenants = {}
+
+    def record(path, _headers, body):
+        if path == "/messages":
+            envelope = json.loads(body)
+            tenants[envelope["message_type"]] = envelope.get("tenant")
+        return 200
+
+    with http_server(record) as url:
+        hub = server.client(unique_name())
+        hub.register(url)
+        hub.create_topic(f"{hub.service}.events")
+        hub.subscribe(f"{hub.service}.events")
+        yield hub.service, tenants
+
+
+@pytest.mark.parametrize(
+    ("incoming", "own", "expected"),
+    [('Zoë "100%"', None, 'Zoë "100%"'), ("acme", "globex", "globex"), (None, None, None)],
+    ids=["inherited", "own", "none"],
+)
+def test_each_way_to_send_passes_the_tenant_on(hub, forwarder, recorder, incoming, own, expected):
+    target, tenants = recorder
+    content = {"target": target, "tenant": own}
+    hub.request(forwarder, "forward", content, tenant=incoming, max_retries=0, timeout=120)
+
+    until(lambda: len(tenants) == len(WAYS))
+    assert tenants == dict.fromkeys(WAYS, expected)
+
+
+def test_a_repeat_with_another_tenant_or_none_is_still_a_repeat(hub, forwarder, target):
+    first, *repeats = (
+        hub.request(forwarder, "forward-with-key", target.service, tenant=tenant, max_retries=0)
+        for tenant in ("acme", "globex", None)
+    )
+
+    assert repeats == [first, first]
+    assert hub.call("GET", f"/messages/{first['send']}")["tenant"] == "acme"
+
+
+def test_a_hub_that_knows_no_tenants_accepts_a_send_without_one(released_server):
+    hub = pull_service(released_server)
+    assert hub.send(hub.service, "t", None, tenant=None)
