@@ -232,13 +232,14 @@ class Sender:
     def __init__(self, node: Node) -> None:
         self.connection = http.client.HTTPConnection(node.rest, timeout=30)
 
-    def send(self, target: str, content: object = 1, kind: str = "tested") -> int:
+    def send(self, target: str, content: object = 1, kind: str = "tested", **fields: object) -> int:
         """Sends a message; the status of the answer."""
         message = {
             "sender_service": "tester",
             "target_service": target,
             "message_type": kind,
             "content": content,
+            **fields,
         }
         self.connection.request(
             "POST", "/api/v1/messages", json.dumps(message), {"Content-Type": "application/json"}

@@ -17,6 +17,7 @@ DASHBOARDS = sorted((GRAFANA / "dashboards").glob("*.json"), key=lambda path: pa
 # What only the leader shows, or what all nodes agree on: the same whichever node you look at.
 OF_THE_CLUSTER = (
     "hub_service_backlog_messages",
+    "hub_service_due_messages",
     "hub_service_oldest_due_seconds",
     "hub_service_dead_letters",
     "hub_breaker_state",
