@@ -7,6 +7,7 @@ use message_hub_client::Problem;
 use serde::Deserialize;
 use serde_json::Value;
 
+pub(crate) const BATCH_PATH: &str = "/api/v1/messages/batch";
 /// Maximum number of messages in a request: the default limit of the hub.
 pub(crate) const MAX_BATCH_SIZE: usize = 1_000;
 
@@ -52,4 +53,17 @@ pub(crate) fn is_batch_refusal(problem: &Problem) -> bool {
 pub(crate) fn atomic_results(problem: &Problem, count: usize) -> Option<Vec<Value>> {
     let results = problem.raw.as_ref()?.get("results")?.as_array()?;
     (is_batch_refusal(problem) && results.len() == count).then(|| results.clone())
+}
+
+/// The problem of each of the `count` messages that has one; `None` if the response does not match the request.
+pub(crate) fn parse_results(results: Vec<Value>, count: usize) -> Option<Vec<Option<Problem>>> {
+    if results.len() != count {
+        return None;
+    }
+
+    let parse = |result: Value| match result.get("id") {
+        Some(_) => Some(None),
+        None => serde_json::from_value(result).ok().map(Some),
+    };
+    results.into_iter().map(parse).collect()
 }

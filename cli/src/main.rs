@@ -10,6 +10,7 @@ mod bench;
 mod bench_compare;
 mod bench_job;
 mod breakers;
+mod bridge;
 mod bulk;
 mod canonical_json;
 mod certs;
@@ -21,6 +22,7 @@ mod completions;
 mod config;
 mod context;
 mod context_file;
+mod daemon;
 mod dead_letters;
 mod definition;
 mod dev;
@@ -94,6 +96,8 @@ enum Command {
     DeadLetters(dead_letters::Args),
     /// Send the rows of an application's outbox table, from PostgreSQL or SQLite.
     Relay(relay::Args),
+    /// Carry messages between the hub and services that use RabbitMQ, in both directions.
+    Bridge(bridge::Args),
     /// Register services, and see how they are.
     Services(services::Args),
     /// Create topics, and subscribe services to them.
@@ -198,6 +202,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Timeline(args) => block_on(timeline::run(args)),
         Command::DeadLetters(args) => block_on(dead_letters::run(args)),
         Command::Relay(args) => block_on(relay::run(args)),
+        Command::Bridge(args) => block_on(bridge::run(args)),
         Command::Services(args) => block_on(services::run(args)),
         Command::Topics(args) => block_on(topics::run(args)),
         Command::Schedules(args) => block_on(schedules::run(args)),

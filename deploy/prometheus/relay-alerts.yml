@@ -1,4 +1,4 @@
-# For the Prometheus that scrapes `message-hub relay --listen`. docs/outbox.md says what to do.
+# For the Prometheus that scrapes `message-hub relay --listen` or `bridge --listen`. docs/outbox.md and docs/bridge.md say what to do.
 groups:
   - name: message-hub-relay
     rules:
@@ -16,3 +16,10 @@ groups:
           severity: warning
         annotations:
           summary: "The relay cannot use its database or the hub"
+
+      - alert: MessageHubBridgeRefusals
+        expr: increase(hub_bridge_refused_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The route {{ $labels.route }} has refused messages: see its error queue or the bridge's log"

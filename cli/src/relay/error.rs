@@ -4,6 +4,8 @@ use hub_storage::outgoing;
 use message_hub_client::Error;
 use tokio::time::error::Elapsed;
 
+use crate::daemon::is_token_refusal;
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RoundError {
     #[error(transparent)]
@@ -27,12 +29,8 @@ pub(super) enum RoundError {
 impl From<Error> for RoundError {
     fn from(error: Error) -> Self {
         match error.problem() {
-            // A proxy's response has no code.
-            Some(problem) if matches!(problem.status, 401 | 403) && !problem.code.is_empty() => {
-                Self::Token(error)
-            }
+            _ if is_token_refusal(&error) => Self::Token(error),
             Some(problem) if problem.errors.iter().any(|field| field.pointer == "/contexts") => Self::OldHub,
-            None if matches!(error, Error::Token(_)) => Self::Token(error),
             _ => Self::Hub(error),
         }
     }

@@ -5,7 +5,6 @@ mod broken_json;
 mod entry;
 mod error;
 mod monitor;
-mod reporter;
 mod round;
 mod saga;
 mod sender;
@@ -15,29 +14,25 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use error::RoundError;
 use hub_core::id::ServiceName;
-use hub_core::parse;
 use hub_node::config::file_name;
 use hub_node_workers::lifecycle::Signals;
-use hub_storage::ServerUrl;
 use hub_storage::outgoing::Database;
 use monitor::Monitor;
-use reporter::Reporter;
 use round::{Relay, RoundOutcome};
-use secrecy::{ExposeSecret as _, SecretString};
-use tokio::net::TcpListener;
+use secrecy::SecretString;
 use tokio::time::{sleep, timeout};
 
 use crate::args::ClientArgs;
 use crate::batch_policy::DEFAULT_BACKOFF;
-use crate::{Failure, arg_parsers, output};
+use crate::daemon::{self, OnRefusedToken, Reporter, STOP_TIMEOUT};
+use crate::{Failure, output};
 
 /// How long to wait after a round that has found no row.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the last round may take after a signal. If it is cut off, the next relay repeats its rows.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first report should name the table. A relay without a database reports after this time all the same.
+const FIRST_SUMMARY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -68,25 +63,10 @@ pub(super) struct Args {
 
 impl Args {
     fn database(&self) -> Result<Database, Failure> {
-        let file = arg_parsers::optional_path(self.database_file.as_deref())?;
-        let (option, url) = match &file {
-            Some(path) => ("--database-file", arg_parsers::read_text(path)?.into()),
-            None => ("--database", self.database.clone().unwrap_or_default()),
-        };
-        Database::parse(ServerUrl::new(parse::value(url.expose_secret()).into(), file))
-            .map_err(|detail| Failure::Usage(format!("{option}: {detail}")))
+        let (option, url) =
+            daemon::server_url("--database", self.database.as_ref(), self.database_file.as_deref())?;
+        Database::parse(url).map_err(|detail| Failure::Usage(format!("{option}: {detail}")))
     }
-}
-
-/// What the relay does when the hub refuses its token.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnRefusedToken {
-    /// Only a restart reads a new token.
-    Exit,
-    /// A token file that has worked once will be renewed.
-    ExitAtStart,
-    /// The probes show the failure. A sidecar that exits would take its application's pod out of service.
-    Retry,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
@@ -105,34 +85,26 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let monitor = Arc::new(Monitor::new().map_err(Failure::failed)?);
     // The relay repeats a request in its next round, so that a standby gets a turn.
     let client = args.client.client()?.one_round().telling(|_| {});
-    let reporter = Arc::new(Reporter::new(&client, args.sender.clone(), Arc::clone(&monitor))?);
+    let reported = Arc::clone(&monitor);
+    let reporter = Arc::new(Reporter::new(&client, args.sender.clone(), move || reported.report())?);
     let relay = Relay::new(database, client, args.sender, Arc::clone(&monitor), Arc::clone(&reporter));
 
-    let on_refusal = match (args.listen, args.client.token_file()?) {
-        (Some(_), _) => OnRefusedToken::Retry,
-        (None, Some(_)) => OnRefusedToken::ExitAtStart,
-        (None, None) => OnRefusedToken::Exit,
+    let on_refusal = OnRefusedToken::choose(args.listen, &args.client)?;
+
+    let reporting = async {
+        let _ = timeout(FIRST_SUMMARY_TIMEOUT, monitor.first_summary()).await;
+        reporter.run().await
     };
     let relaying = Box::pin(async {
         tokio::select! {
             result = relay_until_stopped(relay, &monitor, signals, on_refusal) => result?,
-            never = reporter.run() => match never {},
+            never = reporting => match never {},
         }
         reporter.report_stop().await;
         Ok(())
     });
 
-    let Some(address) = args.listen else { return relaying.await };
-    let listener = TcpListener::bind(address)
-        .await
-        .with_context(|| format!("--listen {address}"))
-        .map_err(Failure::failed)?;
-    output::note(&format!("listening on http://{}", listener.local_addr().map_err(Failure::failed)?));
-
-    tokio::select! {
-        result = relaying => result,
-        result = axum::serve(listener, monitor.router()) => result.map_err(Failure::failed),
-    }
+    monitor.probes().serve_during(args.listen, relaying).await
 }
 
 async fn relay_until_stopped(
@@ -155,18 +127,16 @@ async fn relay_until_stopped(
 
         let pause = match result {
             Ok(RoundOutcome { has_progress, fault }) => {
-                if on_refusal == OnRefusedToken::ExitAtStart {
-                    on_refusal = OnRefusedToken::Retry;
-                }
+                on_refusal = on_refusal.after_success();
                 match fault {
-                    Some(fault) => monitor.record_failure(&fault),
-                    None => monitor.record_success(),
+                    Some(fault) => monitor.health.record_failure(&format!("retrying every second: {fault}")),
+                    None => monitor.health.record_success("relaying hub_outgoing"),
                 }
                 if has_progress { Duration::ZERO } else { POLL_INTERVAL }
             }
             Err(RoundError::Token(error)) if on_refusal != OnRefusedToken::Retry => return Err(error.into()),
             Err(error) => {
-                monitor.record_failure(&error);
+                monitor.health.record_failure(&format!("retrying every second: {error}"));
                 DEFAULT_BACKOFF
             }
         };

@@ -2,45 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use axum::Router;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use hub_core::stats::STUCK_AFTER;
 use hub_storage::outgoing::{RowChanges, Summary};
-use message_hub_client::source;
+use message_hub_client::{RelayReportInput, source};
 use parking_lot::Mutex;
-use prometheus::{Gauge, IntCounter, IntGauge, Registry, TEXT_FORMAT, TextEncoder};
+use prometheus::{Gauge, IntCounter, IntGauge, Registry};
 use tokio::sync::Notify;
 
-use super::error::RoundError;
+use crate::daemon::{Health, Probes};
 use crate::output;
-
-/// How often a lasting failure is logged.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Monitor {
     registry: Registry,
-    ready: IntGauge,
+    pub(super) health: Arc<Health>,
     oldest: Gauge,
     sent: IntCounter,
     expired: IntCounter,
     refused: IntCounter,
-    failure: Mutex<Option<LastingFailure>>,
     summary: Mutex<Summary>,
     /// Since when the summaries have had the same first row.
     first_row_since: Mutex<Instant>,
     summarized: Notify,
-}
-
-/// Rounds that have failed in a row.
-struct LastingFailure {
-    since: Instant,
-    next_log: Instant,
 }
 
 impl Monitor {
@@ -65,40 +49,40 @@ impl Monitor {
 
         Ok(Self {
             registry,
-            ready,
+            health: Arc::new(Health::new(ready)),
             oldest,
             sent,
             expired,
             refused,
-            failure: Mutex::default(),
             summary: Mutex::default(),
             first_row_since: Mutex::new(source::instant()),
             summarized: Notify::new(),
         })
     }
 
-    pub(super) fn router(self: &Arc<Self>) -> Router {
-        Router::new()
-            .route("/livez", get("ok"))
-            .route("/readyz", get(readiness))
-            .route("/metrics", get(metrics))
-            .with_state(Arc::clone(self))
+    pub(super) fn probes(&self) -> Probes {
+        Probes { registry: self.registry.clone(), parts: vec![Arc::clone(&self.health)] }
     }
 
-    pub(super) fn summary(&self) -> Summary {
-        self.summary.lock().clone()
+    pub(super) fn report(&self) -> RelayReportInput {
+        let summary = self.summary.lock().clone();
+        RelayReportInput {
+            table_id: Some(summary.table_id).filter(|id| !id.is_empty()),
+            server_id: summary.server_id,
+            rows: summary.rows,
+            refused_rows: summary.refused_rows,
+            oldest_seconds: summary.oldest_seconds as u32,
+            failing_seconds: self.health.failing_seconds(),
+            ..RelayReportInput::default()
+        }
     }
 
     pub(super) async fn first_summary(&self) {
         self.summarized.notified().await;
     }
 
-    pub(super) fn failing_for(&self) -> Duration {
-        self.failure.lock().as_ref().map_or(Duration::ZERO, |failure| source::instant() - failure.since)
-    }
-
     pub(super) fn record_summary(&self, mut summary: Summary) {
-        let before = self.summary();
+        let before = self.summary.lock().clone();
         let now = source::instant();
         let mut since = self.first_row_since.lock();
         if summary.first_id.is_none() || summary.first_id != before.first_id {
@@ -143,42 +127,5 @@ impl Monitor {
                 if others.is_empty() { String::new() } else { format!(" (and {})", others.join(", ")) };
             output::note(&format!("warning: {first} was refused{others}: {}", output::one_line(reason)));
         }
-    }
-
-    pub(super) fn record_success(&self) {
-        if self.ready.get() == 0 {
-            self.ready.set(1);
-            *self.failure.lock() = None;
-            output::note("relaying hub_outgoing");
-        }
-    }
-
-    pub(super) fn record_failure(&self, error: &RoundError) {
-        self.ready.set(0);
-
-        let now = source::instant();
-        let mut failure = self.failure.lock();
-        let failure = failure.get_or_insert(LastingFailure { since: now, next_log: now });
-        if now >= failure.next_log {
-            failure.next_log = now + LOG_INTERVAL;
-            output::note(&format!(
-                "warning: retrying every second: {}",
-                output::one_line(&error.to_string())
-            ));
-        }
-    }
-}
-
-async fn readiness(State(monitor): State<Arc<Monitor>>) -> (StatusCode, &'static str) {
-    match monitor.ready.get() {
-        0 => (StatusCode::SERVICE_UNAVAILABLE, "the last round has not succeeded: see the log"),
-        _ => (StatusCode::OK, "ok"),
-    }
-}
-
-async fn metrics(State(monitor): State<Arc<Monitor>>) -> Response {
-    match TextEncoder::new().encode_to_string(&monitor.registry.gather()) {
-        Ok(text) => ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }

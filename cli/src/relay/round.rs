@@ -14,9 +14,9 @@ use super::batch::Batch;
 use super::entry::{DefaultSender, MAX_ROW_BYTES, ParsedRow};
 use super::error::RoundError;
 use super::monitor::Monitor;
-use super::reporter::Reporter;
 use super::sender::Sender;
 use crate::batch_policy::{MAX_BATCH_BYTES, MAX_BATCH_SIZE};
+use crate::daemon::Reporter;
 
 const READ_LIMIT: ReadLimit =
     ReadLimit { rows: MAX_BATCH_SIZE, bytes: MAX_BATCH_BYTES / 2, message_bytes: MAX_ROW_BYTES };

@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use message_hub_client::{Call, Client, Error, Problem, source};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 use url::Url;
 
 use super::batch::Batch;
 use super::error::RoundError;
-use crate::batch_policy::{BatchResponse, atomic_results, may_accept_smaller};
+use crate::batch_policy::{BATCH_PATH, BatchResponse, atomic_results, may_accept_smaller, parse_results};
 
-const BATCH_PATH: &str = "/api/v1/messages/batch";
 /// A batch that has made progress ends after this time, so that its results are written before the lock expires.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many sagas are started at a time.
@@ -118,11 +117,13 @@ impl Sender {
 
         while let Some(part) = batch.next_part() {
             match self.client.send(Call::post(BATCH_PATH).json(batch.body(&part))).await {
-                Ok(response) => {
-                    batch.record(&part, parse_results(response.json::<BatchResponse>()?.results, part.len())?)
-                }
+                Ok(response) => batch.record(
+                    &part,
+                    parse_results(response.json::<BatchResponse>()?.results, part.len())
+                        .ok_or(RoundError::Mismatch)?,
+                ),
                 Err(Error::Refused(problem)) if let Some(results) = atomic_results(&problem, part.len()) => {
-                    batch.record(&part, parse_results(results, part.len())?);
+                    batch.record(&part, parse_results(results, part.len()).ok_or(RoundError::Mismatch)?);
                 }
                 Err(Error::Refused(problem)) if part.len() > 1 && may_accept_smaller(&problem) => {
                     batch.split(part)
@@ -149,16 +150,4 @@ fn concerns_row(problem: &Problem) -> bool {
         && problem.errors.iter().all(|field| field.pointer != "/contexts");
 
     is_invalid || problem.status == 413 || policies == Some(&json!(["target"]))
-}
-
-fn parse_results(results: Vec<Value>, count: usize) -> Result<Vec<Option<Problem>>, RoundError> {
-    if results.len() != count {
-        return Err(RoundError::Mismatch);
-    }
-
-    let parse = |result: Value| match result.get("id") {
-        Some(_) => Ok(None),
-        None => serde_json::from_value(result).map(Some).map_err(|_| RoundError::Mismatch),
-    };
-    results.into_iter().map(parse).collect()
 }

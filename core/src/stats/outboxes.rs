@@ -115,7 +115,7 @@ impl Outboxes {
 
         let mut outboxes = Self { complete_for, ..Self::default() };
         for one in reports {
-            if let Some(table) = one.report.table_id.clone().filter(|_| one.is_live()) {
+            if let Some(table) = one.report.table_id.clone().filter(|_| one.is_live() && !one.report.bridge) {
                 outboxes
                     .readers
                     .entry((table, one.report.server_id.clone()))

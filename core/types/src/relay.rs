@@ -31,6 +31,9 @@ pub struct RelayReportInput {
     pub failing_seconds: u32,
     /// Whether it was told to stop, and sends no further report.
     pub stopped: bool,
+    /// Whether it is a bridge to RabbitMQ. Its `table_id` then stands for its routes, and it has no rows.
+    #[serde(default)]
+    pub bridge: bool,
 }
 
 /// The response to a report.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lapin::uri::AMQPUri;
 use lapin::{Channel, Connection, ConnectionProperties};
 
 use super::error::Error;
@@ -17,9 +18,16 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens a connection with the name `name`.
 pub(super) async fn open(options: &Options, name: String) -> Result<Connection, Error> {
-    let uri = options.uri()?;
+    connect(options.uri()?, options.authorities.clone(), name).await
+}
+
+/// The same without the options of a node.
+pub(super) async fn connect(
+    uri: AMQPUri,
+    authorities: Option<String>,
+    name: String,
+) -> Result<Connection, Error> {
     let properties = ConnectionProperties::default().with_connection_name(name.into());
-    let authorities = options.authorities.clone();
     let connecting = Connection::connector(
         uri,
         Transport::runtime(),

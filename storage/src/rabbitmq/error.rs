@@ -134,6 +134,12 @@ impl Error {
         let Self::Broker { source, .. } = self else { return false };
         matches!(protocol_error(source), Some(AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND)))
     }
+
+    /// Whether another connection has declared the queue as exclusive.
+    pub(super) fn is_locked_queue(&self) -> bool {
+        let Self::Broker { source, .. } = self else { return false };
+        matches!(protocol_error(source), Some(AMQPErrorKind::Soft(AMQPSoftError::RESOURCELOCKED)))
+    }
 }
 
 fn protocol_error(error: &lapin::Error) -> Option<AMQPErrorKind> {

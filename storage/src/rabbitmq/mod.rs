@@ -12,6 +12,7 @@
 //! [`Service`].
 
 pub mod admin;
+pub mod bridge;
 mod broker;
 mod cancel_safe;
 mod channels;

@@ -57,19 +57,7 @@ impl Options {
 
     /// The parsed URL, with the default heartbeat unless it sets one.
     pub(super) fn uri(&self) -> Result<AMQPUri, Error> {
-        let url = self.url.get();
-        let mut uri: AMQPUri = url.expose_secret().parse().map_err(Error::Url)?;
-        // The client library ignores an address in brackets and uses localhost instead.
-        let host = Url::parse(url.expose_secret()).ok();
-        if let Some(Host::Ipv6(address)) = host.as_ref().and_then(Url::host) {
-            uri.authority.host = address.to_string();
-        }
-        // Python's clients read `amqp://host/` as the default virtual host, and the client library as one without a name.
-        if uri.vhost.is_empty() {
-            "/".clone_into(&mut uri.vhost);
-        }
-        uri.query.heartbeat.get_or_insert(HEARTBEAT_SECONDS);
-        Ok(uri)
+        parse_uri(&self.url)
     }
 
     /// Creates the client that the store needs before there is a queue. Nothing is connected yet.
@@ -85,6 +73,22 @@ impl Options {
 
 /// A silent peer is disconnected after twice this time.
 const HEARTBEAT_SECONDS: u16 = 10;
+
+pub(super) fn parse_uri(url: &ServerUrl) -> Result<AMQPUri, Error> {
+    let url = url.get();
+    let mut uri: AMQPUri = url.expose_secret().parse().map_err(Error::Url)?;
+    // The client library ignores an address in brackets and uses localhost instead.
+    let host = Url::parse(url.expose_secret()).ok();
+    if let Some(Host::Ipv6(address)) = host.as_ref().and_then(Url::host) {
+        uri.authority.host = address.to_string();
+    }
+    // Python's clients read `amqp://host/` as the default virtual host, and the client library as one without a name.
+    if uri.vhost.is_empty() {
+        "/".clone_into(&mut uri.vhost);
+    }
+    uri.query.heartbeat.get_or_insert(HEARTBEAT_SECONDS);
+    Ok(uri)
+}
 
 /// The ports that the RabbitMQ client depends on.
 pub struct Ports {

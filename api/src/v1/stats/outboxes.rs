@@ -44,6 +44,8 @@ pub(in crate::v1) struct OutboxView {
     pub since: Option<Timestamp>,
     /// The status and what to do, in one sentence.
     pub explanation: String,
+    /// Whether the status is that of a bridge to RabbitMQ, which reports like a relay.
+    pub bridge: bool,
 }
 
 impl OutboxView {
@@ -64,7 +66,12 @@ impl OutboxView {
             oldest_seconds: report.oldest_seconds,
             since: seconds_before_report
                 .map(|seconds| now.minus(age + Duration::from_secs(seconds.into())).max(Timestamp::EPOCH)),
-            explanation: explain(service, outbox),
+            explanation: if report.bridge {
+                explain_bridge(service, status)
+            } else {
+                explain(service, outbox)
+            },
+            bridge: report.bridge,
         }
     }
 }
@@ -102,6 +109,20 @@ fn explain(service: &ServiceName, outbox: &Outbox) -> String {
              first row of hub_outgoing"
         ),
     }
+}
+
+fn explain_bridge(service: &ServiceName, status: OutboxStatus) -> String {
+    let state = match status {
+        OutboxStatus::Working => "is running",
+        OutboxStatus::Stopped => "was stopped, so its messages wait",
+        OutboxStatus::Silent => {
+            "reports no more: start it again, or see in its log whether it reaches the hub with a valid token"
+        }
+        OutboxStatus::Failing | OutboxStatus::Stuck | OutboxStatus::Shared => {
+            "has a route that fails: its log has the cause"
+        }
+    };
+    format!("a RabbitMQ bridge of {service} {state}")
 }
 
 /// Report the state of a relay

@@ -11,8 +11,7 @@ use hub_core::message::Status;
 use hub_core::port::{Entry, MemoryMachine as _};
 use uuid::Uuid;
 
-use super::CLUSTER;
-use super::{at, golden, name, snapshot_bytes, submitted};
+use super::{CLUSTER, at, golden, name, snapshot_bytes, submitted};
 
 fn id(number: u128) -> MessageId {
     MessageId(Uuid::from_u128(CLUSTER + number))

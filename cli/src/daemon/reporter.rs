@@ -1,8 +1,8 @@
-//! Tells the hub what waits in the table, so that it can show a relay that is stuck or gone.
+//! Tells the hub how a relay or a bridge is, so that it can show one that is stuck or gone.
 
 use std::convert::Infallible;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
@@ -11,7 +11,6 @@ use serde_json::json;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 
-use super::monitor::Monitor;
 use crate::output;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -22,11 +21,12 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A warning follows this many failed reports in a row. Shorter outages do not show at the hub.
 const FAILURES_BEFORE_WARNING: u64 = 6;
 
-pub(super) struct Reporter {
+pub(crate) struct Reporter {
     client: Client,
     relay_id: String,
     service: Option<ServiceName>,
-    monitor: Arc<Monitor>,
+    /// Gives the figures of a report.
+    state: Box<dyn Fn() -> RelayReportInput + Send + Sync>,
     /// It stays set, because the other service goes on writing rows while its relay restarts.
     shared_with: OnceLock<ServiceName>,
     is_token_refused: AtomicBool,
@@ -35,16 +35,16 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: &Client,
         service: Option<ServiceName>,
-        monitor: Arc<Monitor>,
+        state: impl Fn() -> RelayReportInput + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         Ok(Self {
             client: client.within(Duration::ZERO).waiting(TIMEOUT),
             relay_id: source::request_key()?,
             service,
-            monitor,
+            state: Box::new(state),
             shared_with: OnceLock::new(),
             is_token_refused: AtomicBool::new(false),
             attempted: Notify::new(),
@@ -53,26 +53,23 @@ impl Reporter {
     }
 
     /// Waits briefly until a report has succeeded or failed. Only the first call waits.
-    pub(super) async fn wait_for_first_report(&self) {
+    pub(crate) async fn wait_for_first_report(&self) {
         let wait =
             || async { timeout(FIRST_REPORT_TIMEOUT, self.attempted.notified()).await.unwrap_or_default() };
         self.first_report.get_or_init(wait).await;
     }
 
     /// Another service whose relay reads the same table.
-    pub(super) fn shared_with(&self) -> Option<&ServiceName> {
+    pub(crate) fn shared_with(&self) -> Option<&ServiceName> {
         self.shared_with.get()
     }
 
     /// Whether the hub has refused the token since the last call. An idle relay makes no other request that would show it.
-    pub(super) fn take_token_refusal(&self) -> bool {
+    pub(crate) fn take_token_refusal(&self) -> bool {
         self.is_token_refused.swap(false, Ordering::Relaxed)
     }
 
-    pub(super) async fn run(&self) -> Infallible {
-        // The first report should name the table. A relay without a database reports all the same.
-        let _ = timeout(INTERVAL, self.monitor.first_summary()).await;
-
+    pub(crate) async fn run(&self) -> Infallible {
         let mut failures = 0;
         loop {
             match self.send(false).await {
@@ -92,11 +89,11 @@ impl Reporter {
         }
     }
 
-    pub(super) async fn report_stop(&self) {
+    pub(crate) async fn report_stop(&self) {
         if let Err(error) = self.send(true).await
             && !is_unsupported(&error)
         {
-            warn("the hub has not heard of this stop, and may show the relay as silent", &error);
+            warn("the hub has not heard of this stop, and may show this process as silent", &error);
         }
     }
 
@@ -105,22 +102,16 @@ impl Reporter {
             self.is_token_refused.store(true, Ordering::Relaxed);
         }
         if failures == FAILURES_BEFORE_WARNING && !is_unsupported(error) {
-            warn("the hub takes no reports, so it cannot show this outbox", error);
+            warn("the hub takes no reports, so it cannot show whether this process works", error);
         }
     }
 
     async fn send(&self, stopped: bool) -> Result<RelayReportView, Error> {
-        let summary = self.monitor.summary();
         let report = RelayReportInput {
             relay_id: self.relay_id.clone(),
             service: self.service.clone(),
-            table_id: Some(summary.table_id).filter(|id| !id.is_empty()),
-            server_id: summary.server_id,
-            rows: summary.rows,
-            refused_rows: summary.refused_rows,
-            oldest_seconds: summary.oldest_seconds as u32,
-            failing_seconds: u32::try_from(self.monitor.failing_for().as_secs()).unwrap_or(u32::MAX),
             stopped,
+            ..(self.state)()
         };
 
         self.client.send(Call::post("/api/v1/relay-reports").json(json!(report).to_string())).await?.json()

@@ -1,0 +1,138 @@
+//! `bridge`: carries messages between RabbitMQ and the hub, until it is stopped. Each route has a connection of its own.
+
+mod convert;
+mod inbound;
+mod monitor;
+mod outbound;
+mod routes;
+mod supervisor;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::future::{try_join, try_join_all};
+use hub_core::id::ServiceName;
+use hub_node::config::file_name;
+use hub_node_workers::lifecycle::Signals;
+use hub_storage::rabbitmq::bridge::Endpoint;
+use inbound::Inbound;
+use message_hub_client::RelayReportInput;
+use monitor::RouteMonitor;
+use outbound::Outbound;
+use prometheus::Registry;
+use routes::Routes;
+use secrecy::SecretString;
+use supervisor::{Bridge, Supervisor};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::ClientArgs;
+use crate::daemon::{self, Health, OnRefusedToken, Probes, Reporter, STOP_TIMEOUT};
+use crate::{Failure, arg_parsers, definition, output};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The routes, in YAML or JSON; - for standard input.
+    #[arg(long, short, value_name = "FILE")]
+    file: String,
+    /// The applications' RabbitMQ: amqp://USER:PASSWORD@HOST/VHOST, or amqps:// for TLS.
+    #[arg(
+        long,
+        env = "MESSAGE_HUB_BRIDGE_BROKER",
+        hide_env_values = true,
+        value_name = "URL",
+        required_unless_present = "broker_file"
+    )]
+    broker: Option<SecretString>,
+    /// A file that holds that URL; it takes precedence.
+    #[arg(long, value_name = "FILE", value_parser = file_name())]
+    broker_file: Option<PathBuf>,
+    /// Certificate authorities (PEM) that may have signed the broker's certificate, besides the public ones.
+    #[arg(long, value_name = "FILE", value_parser = file_name())]
+    broker_ca_file: Option<PathBuf>,
+    /// The sender of the messages from queues [default: the service of the token]
+    #[arg(long, value_name = "SERVICE")]
+    sender: Option<ServiceName>,
+    /// Serve /metrics, /livez and /readyz at this address, such as 0.0.0.0:9464.
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<SocketAddr>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl Args {
+    fn broker(&self) -> Result<Endpoint, Failure> {
+        let (option, url) =
+            daemon::server_url("--broker", self.broker.as_ref(), self.broker_file.as_deref())?;
+        let authorities = arg_parsers::optional_path(self.broker_ca_file.as_deref())?
+            .as_deref()
+            .map(arg_parsers::read_text)
+            .transpose()?;
+
+        // The parser's error may quote the password.
+        Endpoint::new(url, authorities).map_err(|_| Failure::Usage(format!("{option}: must be a URL such as amqp://USER:PASSWORD@HOST:5672/VHOST, with its parts percent-encoded")))
+    }
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let routes = Routes::parse(&definition::read(&args.file)?)
+        .map_err(|error| Failure::Usage(format!("{}: {error}", args.file)))?;
+    let bridge = Bridge {
+        broker: args.broker()?,
+        client: args.client.client()?.one_round().telling(|_| {}),
+        sender: args.sender,
+        stop: CancellationToken::new(),
+        on_refused_token: OnRefusedToken::choose(args.listen, &args.client)?.into(),
+    };
+    let mut signals = Signals::catch().map_err(Failure::failed)?;
+
+    let mut probes = Probes { registry: Registry::new(), parts: Vec::new() };
+    let mut names = Vec::new();
+    let mut supervise = |name: String| -> Result<_, Failure> {
+        let monitor = RouteMonitor::register(name.clone(), &probes.registry).map_err(Failure::failed)?;
+        probes.parts.push(Arc::clone(&monitor.health));
+        names.push(name);
+        Ok(Supervisor { bridge: &bridge, monitor })
+    };
+    let (mut inbound, mut outbound) = (Vec::new(), Vec::new());
+    for route in routes.to_hub {
+        inbound.push(Inbound { supervisor: supervise(route.name())?, route });
+    }
+    for route in routes.from_hub {
+        outbound.push(Outbound { supervisor: supervise(route.name())?, route });
+    }
+    let reporter = reporter(&bridge, &names, probes.parts.clone())?;
+
+    let routing = try_join(
+        try_join_all(inbound.iter().map(Inbound::run)),
+        try_join_all(outbound.iter().map(Outbound::run)),
+    );
+    let stop_timeout = async {
+        signals.next().await;
+        bridge.stop.cancel();
+        sleep(STOP_TIMEOUT).await;
+    };
+    let bridging = Box::pin(async {
+        tokio::select! {
+            result = routing => drop(result?),
+            () = stop_timeout => output::note("the last messages are not acked, so they will be delivered again"),
+            never = reporter.run() => match never {},
+        }
+        reporter.report_stop().await;
+        Ok(())
+    });
+    probes.serve_during(args.listen, bridging).await
+}
+
+/// Bridges with the same routes stand in for each other, like the relays of one table.
+fn reporter(bridge: &Bridge, names: &[String], routes: Vec<Arc<Health>>) -> Result<Reporter, Failure> {
+    let id = convert::hash(&Vec::from_iter(names.iter().map(String::as_str)));
+    let state = move || RelayReportInput {
+        bridge: true,
+        table_id: Some(id.clone()),
+        failing_seconds: routes.iter().map(|route| route.failing_seconds()).max().unwrap_or_default(),
+        ..RelayReportInput::default()
+    };
+    Ok(Reporter::new(&bridge.client, bridge.sender.clone(), state)?)
+}

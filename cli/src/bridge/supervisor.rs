@@ -1,0 +1,118 @@
+//! Keeps a route running: reconnects it, waits after its failures, and ends it.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use hub_core::id::ServiceName;
+use hub_storage::rabbitmq;
+use hub_storage::rabbitmq::bridge::{Endpoint, NotPublished, Session};
+use message_hub_client::{Client, Error, Problem};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::monitor::RouteMonitor;
+use crate::Failure;
+use crate::batch_policy::{DEFAULT_BACKOFF, backoff_for};
+use crate::daemon::{OnRefusedToken, is_token_refusal};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RouteError {
+    #[error(transparent)]
+    Broker(#[from] rabbitmq::Error),
+    #[error("the broker has closed the channel or the connection, or has deleted the queue")]
+    Closed,
+    #[error("the broker does not confirm, perhaps because of a memory or disk alarm")]
+    Unconfirmed,
+    #[error("the queue has another consumer, so the ordering keys would lose their order")]
+    OtherConsumer,
+    #[error("the error queue takes no message")]
+    ErrorQueue(#[source] NotPublished),
+    #[error(transparent)]
+    Hub(#[from] Error),
+    #[error("the hub's response does not match the request")]
+    Mismatch,
+    #[error("the bridge stops")]
+    Stopped,
+}
+
+impl From<Problem> for RouteError {
+    fn from(problem: Problem) -> Self {
+        Self::Hub(Error::Refused(Box::new(problem)))
+    }
+}
+
+/// What all routes share.
+pub(super) struct Bridge {
+    pub(super) broker: Endpoint,
+    pub(super) client: Client,
+    pub(super) sender: Option<ServiceName>,
+    pub(super) stop: CancellationToken,
+    pub(super) on_refused_token: Cell<OnRefusedToken>,
+}
+
+pub(super) struct Supervisor<'a> {
+    pub(super) bridge: &'a Bridge,
+    pub(super) monitor: RouteMonitor,
+}
+
+impl Supervisor<'_> {
+    /// Runs `work` on one connection after another, until the bridge stops.
+    pub(super) async fn keep_connected(
+        &self,
+        mut work: impl AsyncFnMut(&Session) -> Result<(), RouteError>,
+    ) -> Result<(), Failure> {
+        while !self.bridge.stop.is_cancelled() {
+            let result = match self
+                .bridge
+                .broker
+                .connect(format!("message-hub bridge: {}", self.monitor.name))
+                .await
+            {
+                Ok(session) => {
+                    let result = work(&session).await;
+                    session.close().await;
+                    result
+                }
+                Err(error) => Err(error.into()),
+            };
+
+            if let Err(error) = result
+                && let Err(RouteError::Hub(refusal)) = self.back_off(error).await
+            {
+                return Err(refusal.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a failure, and waits. Fails if the route must end instead: the bridge stops, or its token is refused for good.
+    pub(super) async fn back_off(&self, error: RouteError) -> Result<(), RouteError> {
+        let must_exit = self.bridge.on_refused_token.get() != OnRefusedToken::Retry;
+        let backoff = match &error {
+            RouteError::Stopped => return Err(error),
+            RouteError::Hub(refusal) if must_exit && is_token_refusal(refusal) => return Err(error),
+            RouteError::Hub(Error::Refused(problem)) => backoff_for(problem),
+            _ => DEFAULT_BACKOFF,
+        };
+
+        self.record_failure(error);
+        self.sleep(backoff).await
+    }
+
+    pub(super) async fn sleep(&self, time: Duration) -> Result<(), RouteError> {
+        self.bridge.stop.run_until_cancelled(sleep(time)).await.ok_or(RouteError::Stopped)
+    }
+
+    pub(super) fn record_failure(&self, error: RouteError) {
+        self.monitor.health.record_failure(&format!(
+            "{}: retrying: {:#}",
+            self.monitor.name,
+            anyhow::Error::new(error)
+        ));
+    }
+
+    pub(super) fn record_success(&self) {
+        self.bridge.on_refused_token.update(OnRefusedToken::after_success);
+        self.monitor.health.record_success(&format!("{}: ready", self.monitor.name));
+    }
+}

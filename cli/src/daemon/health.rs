@@ -1,0 +1,58 @@
+//! Whether a relay, or one route of a bridge, works. Logs each change, and a lasting failure now and then.
+
+use std::time::{Duration, Instant};
+
+use message_hub_client::source;
+use parking_lot::Mutex;
+use prometheus::IntGauge;
+
+use crate::output;
+
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(crate) struct Health {
+    ready: IntGauge,
+    failure: Mutex<Option<LastingFailure>>,
+}
+
+/// Rounds that have failed in a row.
+struct LastingFailure {
+    since: Instant,
+    next_log: Instant,
+}
+
+impl Health {
+    pub(crate) const fn new(ready: IntGauge) -> Self {
+        Self { ready, failure: Mutex::new(None) }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.ready.get() != 0
+    }
+
+    pub(crate) fn failing_seconds(&self) -> u32 {
+        let seconds =
+            self.failure.lock().as_ref().map_or(0, |failure| (source::instant() - failure.since).as_secs());
+        u32::try_from(seconds).unwrap_or(u32::MAX)
+    }
+
+    pub(crate) fn record_success(&self, line: &str) {
+        if !self.is_ready() {
+            self.ready.set(1);
+            *self.failure.lock() = None;
+            output::note(line);
+        }
+    }
+
+    pub(crate) fn record_failure(&self, warning: &str) {
+        self.ready.set(0);
+
+        let now = source::instant();
+        let mut failure = self.failure.lock();
+        let failure = failure.get_or_insert(LastingFailure { since: now, next_log: now });
+        if now >= failure.next_log {
+            failure.next_log = now + LOG_INTERVAL;
+            output::note(&format!("warning: {}", output::one_line(warning)));
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Serves `/livez`, `/readyz` and `/metrics` for `--listen`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
+use tokio::net::TcpListener;
+
+use super::Health;
+use crate::{Failure, output};
+
+pub(crate) struct Probes {
+    pub(crate) registry: Registry,
+    /// The process is ready while all of these are.
+    pub(crate) parts: Vec<Arc<Health>>,
+}
+
+impl Probes {
+    /// Runs `work`, and serves meanwhile if there is an address.
+    pub(crate) async fn serve_during(
+        self,
+        listen: Option<SocketAddr>,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let Some(address) = listen else { return work.await };
+        let listener = TcpListener::bind(address)
+            .await
+            .with_context(|| format!("--listen {address}"))
+            .map_err(Failure::failed)?;
+        output::note(&format!("listening on http://{}", listener.local_addr().map_err(Failure::failed)?));
+
+        let router = Router::new()
+            .route("/livez", get("ok"))
+            .route("/readyz", get(readiness))
+            .route("/metrics", get(metrics))
+            .with_state(Arc::new(self));
+        tokio::select! {
+            result = work => result,
+            result = axum::serve(listener, router) => result.map_err(Failure::failed),
+        }
+    }
+}
+
+async fn readiness(State(probes): State<Arc<Probes>>) -> (StatusCode, &'static str) {
+    if probes.parts.iter().all(|part| part.is_ready()) {
+        (StatusCode::OK, "ok")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "the last round has not succeeded: see the log")
+    }
+}
+
+async fn metrics(State(probes): State<Arc<Probes>>) -> Response {
+    match TextEncoder::new().encode_to_string(&probes.registry.gather()) {
+        Ok(text) => ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}

@@ -1,0 +1,11 @@
+//! The queues and exchanges of applications, for `message-hub bridge`. They have nothing to do with the hub's own queues.
+
+mod consumer;
+mod message;
+mod publisher;
+mod session;
+
+pub use consumer::Consumer;
+pub use message::{AmqpMessage, Delivery, Publication, ShortText, TooLong};
+pub use publisher::{NotPublished, Publisher};
+pub use session::{Endpoint, Session};
