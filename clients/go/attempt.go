@@ -1,0 +1,129 @@
+package messagehub
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptrace"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+var errNoResponse = errors.New("no response")
+
+// attempt makes one request to one node, and returns the body of a success.
+func (c *Client) attempt(ctx context.Context, node string, call call, timeout time.Duration) ([]byte, *callFailure) {
+	token, err := c.tokens.token(ctx)
+	if err != nil {
+		return nil, &callFailure{cause: err}
+	}
+
+	// The connection counts, and not the write: net/http can still be writing when a cancelled request returns.
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	ctx, cancel := context.WithTimeout(httptrace.WithClientTrace(ctx, trace), timeout)
+	defer cancel()
+
+	request, err := newRequest(ctx, node, call, token)
+	if err != nil {
+		return nil, &callFailure{cause: err, final: true}
+	}
+
+	// An http.Client would follow a redirect, turn the POST into a GET, and report its success.
+	response, err := c.transport.RoundTrip(request)
+	if err != nil {
+		return nil, &callFailure{cause: noResponse(node, err), unknown: connected.Load()}
+	}
+	defer response.Body.Close()
+
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return nil, &callFailure{cause: noResponse(node, err), unknown: true}
+	}
+
+	isObject := json.Valid(body) && bytes.TrimSpace(body)[0] == '{'
+	if response.StatusCode == http.StatusNoContent || (response.StatusCode/100 == 2 && isObject) {
+		return body, nil
+	}
+	return nil, readFailure(node, response, body)
+}
+
+func newRequest(ctx context.Context, node string, call call, token string) (*http.Request, error) {
+	request, err := http.NewRequestWithContext(ctx, call.method, node+apiPrefix+call.path, bytes.NewReader(call.body))
+	if err != nil {
+		return nil, err
+	}
+
+	header := request.Header
+	maps.Copy(header, call.header)
+	header.Set("User-Agent", "message-hub-go")
+	if token != "" {
+		header.Set("Authorization", "Bearer "+token)
+	}
+	if call.body != nil {
+		header.Set("Content-Type", "application/json")
+	}
+	if call.maySend() {
+		inheritedFrom(ctx).addTo(header)
+	}
+
+	// With this header, net/http repeats a request by itself if a reused connection breaks.
+	if call.isIdempotent() {
+		header.Set("Idempotency-Key", escapeKey(call.key))
+	}
+	return request, nil
+}
+
+func noResponse(node string, cause error) error {
+	if errors.Is(cause, context.Canceled) {
+		return fmt.Errorf("%w from %s: %w", errNoResponse, node, cause)
+	}
+
+	cure := "check that the hub runs, and that MESSAGE_HUB_URL names its nodes"
+	if errors.As(cause, new(x509.UnknownAuthorityError)) {
+		cure = "name your own certificate authority in MESSAGE_HUB_CA_FILE"
+	}
+	return fmt.Errorf("%w from %s: %w (%s)", errNoResponse, node, cause, cure)
+}
+
+func readFailure(node string, response *http.Response, body []byte) *callFailure {
+	status := response.StatusCode
+	var failed callFailure
+	if wait, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32); err == nil {
+		failed.retryAfter = time.Duration(wait) * time.Second
+	}
+
+	var problem struct {
+		Problem
+		Outcome      string `json:"outcome"`
+		RetryAfterMS *int   `json:"retry_after_ms"`
+	}
+	if json.Unmarshal(body, &problem) != nil || !strings.HasPrefix(problem.Code, "HUB-") {
+		failed.cause = fmt.Errorf("%s responded with %d, but not like a Message Hub", node, status)
+		// A proxy does not know what the node did, and a success may have lost the end of its body.
+		failed.unknown = status >= 500 || status/100 == 2
+		failed.final = !failed.unknown && !isTransient(status)
+		return &failed
+	}
+
+	problem.Status, problem.Body = status, body
+	failed.cause = &problem.Problem
+	failed.unknown = problem.Outcome == "unknown" || problem.Code == codeKeyInProgress ||
+		(status >= 500 && status != http.StatusServiceUnavailable)
+	if problem.RetryAfterMS != nil {
+		failed.retryAfter = time.Duration(*problem.RetryAfterMS) * time.Millisecond
+	}
+
+	// An atomic batch gets 422 for a full backlog, too.
+	isBacklogFull := status == http.StatusUnprocessableEntity && problem.RetryAfterMS != nil
+	failed.final = !failed.unknown && !isBacklogFull && !isTransient(status)
+	return &failed
+}

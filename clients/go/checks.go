@@ -1,0 +1,88 @@
+package messagehub
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,99}$`)
+
+var exclusiveFields = [][2]string{
+	{"ordering_key", "delay_seconds"},
+	{"ordering_key", "deliver_at"},
+	{"delay_seconds", "deliver_at"},
+	{"ttl_seconds", "expires_at"},
+	{"topic", "keep_reply"},
+}
+
+// check refuses a message that no hub accepts. The relay would learn that only after the commit.
+func (f fields) check() error {
+	for _, pair := range exclusiveFields {
+		if f[pair[0]] != nil && f[pair[1]] != nil {
+			return fmt.Errorf("%s cannot be combined with %s", pair[0], pair[1])
+		}
+	}
+
+	for _, field := range []string{"target_service", "topic"} {
+		if name, ok := f[field].(string); ok {
+			if err := checkName(field, name); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, field := range []string{"message_type", "ordering_key"} {
+		if text, _ := f[field].(string); strings.ContainsFunc(text, unicode.IsControl) {
+			return fmt.Errorf("%s must have no control characters", field)
+		}
+	}
+
+	metadata, _ := f["metadata"].(map[string]any)
+	return errors.Join(
+		f.checkText("message_type", 100),
+		f.checkText("idempotency_key", 255),
+		f.checkText("ordering_key", 128),
+		f.checkRange("priority", 0, 9),
+		f.checkRange("max_retries", 0, 100),
+		f.checkRange("delay_seconds", 0, 31_536_000),
+		f.checkRange("ttl_seconds", 1, 315_360_000),
+		fields(metadata).checkText("correlation_id", 255),
+		fields(metadata).checkText("reply_to", 255),
+	)
+}
+
+func checkName(field, name string) error {
+	if !validName.MatchString(name) {
+		return fmt.Errorf("%s must match %s, but is %q", field, validName, name)
+	}
+	return nil
+}
+
+func (f fields) checkText(field string, most int) error {
+	if f[field] == nil {
+		return nil
+	}
+
+	// A type such as a UUID is a string only in JSON.
+	encoded, err := encodeJSON(f[field])
+	if err != nil {
+		return err
+	}
+
+	var text string
+	if decodeJSON(encoded, &text) != nil || text == "" || utf8.RuneCountInString(text) > most {
+		return fmt.Errorf("%s must be a string of 1 to %d characters", field, most)
+	}
+	return nil
+}
+
+func (f fields) checkRange(field string, least, most int) error {
+	if number, ok := f[field].(int); ok && (number < least || number > most) {
+		return fmt.Errorf("%s must be from %d to %d", field, least, most)
+	}
+	return nil
+}

@@ -1,0 +1,52 @@
+package messagehub
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// encodeJSON leaves <, > and & alone. Escaped, each would count six times against the hub's size limits.
+func encodeJSON(value any) ([]byte, error) {
+	var buffer bytes.Buffer
+	encoder := json.NewEncoder(&buffer)
+	encoder.SetEscapeHTML(false)
+
+	err := encoder.Encode(value)
+	return bytes.TrimSpace(buffer.Bytes()), err
+}
+
+// decodeJSON reads an untyped number as a json.Number, because a float64 would round a large id.
+func decodeJSON(data []byte, value any) error {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	return decoder.Decode(value)
+}
+
+// escapeKey encodes an idempotency key for its header. All SDKs do it alike, so that a key is the same in each.
+func escapeKey(key string) string {
+	var escaped strings.Builder
+	for _, char := range []byte(key) {
+		if char <= ' ' || char > '~' || strings.IndexByte("\"%<>[\\]^`{|}", char) >= 0 {
+			fmt.Fprintf(&escaped, "%%%02X", char)
+		} else {
+			escaped.WriteByte(char)
+		}
+	}
+	return escaped.String()
+}
+
+func isPrintableASCII(text string) bool {
+	return !strings.ContainsFunc(text, func(char rune) bool { return char < ' ' || char > '~' })
+}
+
+// seconds rounds up, so that nothing happens earlier than its caller has asked for.
+func seconds(duration time.Duration) int {
+	whole := int(duration / time.Second)
+	if duration%time.Second > 0 {
+		whole++
+	}
+	return whole
+}

@@ -1,0 +1,86 @@
+package messagehub
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+)
+
+const (
+	codeMessageConflict = "HUB-1203"
+	codeKeyInProgress   = "HUB-1205"
+	codeRolledBack      = "HUB-1612"
+)
+
+// ErrNotAccepted matches the error of a call that certainly had no effect.
+var ErrNotAccepted = errors.New("the call was not accepted")
+
+func notAccepted(cause error) error {
+	return fmt.Errorf("%w: %w", ErrNotAccepted, cause)
+}
+
+// An UnknownOutcomeError means that a call may have taken effect. Repeat it unchanged with
+// [WithIdempotencyKey], and it takes effect once.
+type UnknownOutcomeError struct {
+	IdempotencyKey string
+	Err            error
+}
+
+func (e *UnknownOutcomeError) Error() string { return "the outcome is unknown: " + e.Err.Error() }
+func (e *UnknownOutcomeError) Unwrap() error { return e.Err }
+
+// A Problem is an error response of the hub. The error of a call wraps the last one.
+type Problem struct {
+	Status int            `json:"status"`
+	Code   string         `json:"code"`
+	Detail string         `json:"detail"`
+	Cure   string         `json:"cure"`
+	Errors []FieldProblem `json:"errors"`
+
+	// MessageStatus is the status of a message that did not allow the change.
+	MessageStatus string `json:"message_status"`
+
+	// Body is the whole response, with fields such as the votes of a transaction.
+	Body json.RawMessage `json:"-"`
+}
+
+// A FieldProblem says what is wrong at a JSON pointer into the request's body.
+type FieldProblem struct {
+	Pointer string `json:"pointer"`
+	Detail  string `json:"detail"`
+}
+
+func (p *Problem) Error() string {
+	text := p.Code + ": " + p.Detail
+	for _, field := range p.Errors {
+		if !strings.Contains(p.Detail, field.Detail) {
+			text += "; " + field.Pointer + ": " + field.Detail
+		}
+	}
+
+	if p.Cure != "" {
+		text += " (" + p.Cure + ")"
+	}
+	return text
+}
+
+// problemIn returns the zero value unless the hub itself, and not a proxy, has responded.
+func problemIn(err error) Problem {
+	var problem *Problem
+	if errors.As(err, &problem) {
+		return *problem
+	}
+	return Problem{}
+}
+
+// isRefusal reports whether the hub says that the call is wrong.
+func isRefusal(err error) bool {
+	problem := problemIn(err)
+	return problem.Code != "" && problem.Code != codeKeyInProgress && !isTransient(problem.Status)
+}
+
+func isTransient(status int) bool {
+	return status >= 500 || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
+}

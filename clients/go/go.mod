@@ -1,0 +1,3 @@
+module messagehub
+
+go 1.24

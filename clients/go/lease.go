@@ -1,0 +1,66 @@
+package messagehub
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// After an outage, the hub waits only ten seconds for an extension or an ack.
+	leaseRetryPause  = time.Second
+	slowHandlerAfter = 5 * time.Minute
+)
+
+type lease struct {
+	messageID string
+	attempt   atomic.Int64 // rises if the consumer receives the message again while its handler runs
+}
+
+func (l *lease) path(action string) string {
+	return "/messages/" + l.messageID + "/" + action
+}
+
+// keep extends the lease until ctx ends, or returns ErrLeaseLost.
+func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration) error {
+	interval := duration / 3
+	started, warnAfter := time.Now(), slowHandlerAfter
+	var refusedAttempt int64
+
+	for pause := interval; sleep(ctx, pause); {
+		if time.Since(started) > warnAfter {
+			slog.WarnContext(ctx, "the handler still runs", "message_id", l.messageID, "after", warnAfter)
+			warnAfter *= 2
+		}
+
+		attempt := l.attempt.Load()
+		extendCtx, cancel := context.WithTimeout(ctx, 2*interval)
+		body := fields{"attempt": attempt, "seconds": seconds(duration)}
+		err := client.Call(extendCtx, http.MethodPost, l.path("extend"), body, nil)
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			pause = interval
+			continue
+		}
+
+		slog.WarnContext(ctx, "cannot extend the lease; the message may arrive again", "message_id", l.messageID, "error", err)
+		pause = min(interval, leaseRetryPause)
+
+		if isTakenOrEnded(problemIn(err)) {
+			// Only the second refusal counts: the new lease may be on its way to this consumer.
+			if refusedAttempt == l.attempt.Load() {
+				return ErrLeaseLost
+			}
+			refusedAttempt = attempt
+		}
+	}
+	return nil
+}
+
+// isTakenOrEnded is false for a message that waits for its next attempt, because a late ack still delivers that.
+func isTakenOrEnded(problem Problem) bool {
+	status := problem.MessageStatus
+	return problem.Code == codeMessageConflict && status != "" && status != "pending" && status != "retrying"
+}

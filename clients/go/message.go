@@ -1,0 +1,56 @@
+package messagehub
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+)
+
+// A Message is what a handler gets. Its content is decoded by the rules of [encoding/json], except that a number
+// in an interface value is a [json.Number].
+type Message[Content any] struct {
+	Envelope
+	Content Content `json:"content"`
+}
+
+type rawMessage = Message[json.RawMessage]
+
+// An Envelope has all fields of a message but its content.
+type Envelope struct {
+	ID        string         `json:"id"` // the same in each attempt
+	Type      string         `json:"message_type"`
+	Sender    string         `json:"sender_service"`
+	Target    string         `json:"target_service"`
+	Metadata  map[string]any `json:"metadata"`
+	CreatedAt time.Time      `json:"created_at"`
+	Attempt   int            `json:"attempt"` // from 1
+
+	// These are empty unless they apply.
+	OrderingKey   string       `json:"ordering_key"`
+	Topic         string       `json:"topic"`
+	PublicationID string       `json:"publication_id"`
+	Traceparent   string       `json:"traceparent"`
+	Tracestate    string       `json:"tracestate"`
+	Saga          *SagaStep    `json:"saga"`
+	Schedule      *ScheduleRun `json:"schedule"`
+}
+
+// A SagaStep is the step that a message does or undoes.
+type SagaStep struct {
+	ID      string                     `json:"id"` // of the saga
+	Step    string                     `json:"step"`
+	Phase   string                     `json:"phase"`   // "action" or "compensation"
+	Replies map[string]json.RawMessage `json:"replies"` // of the actions, by step
+}
+
+// A ScheduleRun is the run that has sent a message.
+type ScheduleRun struct {
+	Name        string    `json:"name"`
+	ScheduledAt time.Time `json:"scheduled_at"`
+}
+
+// passOn returns a context whose sends inherit from the message.
+func (e Envelope) passOn(ctx context.Context) context.Context {
+	correlationID, _ := e.Metadata["correlation_id"].(string)
+	return context.WithValue(ctx, inheritedKey{}, inherited{e.Traceparent, e.Tracestate, correlationID})
+}

@@ -1,0 +1,72 @@
+package messagehub
+
+import "time"
+
+// An Option sets an optional field of a message.
+type Option struct {
+	field string
+	value any
+}
+
+// WithIdempotencyKey replaces the random key of a call. Use it if your process may repeat the call after a crash.
+func WithIdempotencyKey(key string) Option { return Option{"idempotency_key", key} }
+
+// WithOrderingKey delivers the messages with the same target and key one at a time, in order.
+func WithOrderingKey(key string) Option { return Option{"ordering_key", key} }
+
+// WithMetadata sets the message's metadata, such as its "correlation_id".
+func WithMetadata(metadata map[string]any) Option { return Option{"metadata", metadata} }
+
+// WithPriority sets a priority from 0 to 9. Higher ones go first, and the default is 4.
+func WithPriority(priority int) Option { return Option{"priority", priority} }
+
+// WithDelay delays the first attempt. It is rounded up to seconds.
+func WithDelay(delay time.Duration) Option { return Option{"delay_seconds", seconds(delay)} }
+
+// WithDeliverAt sets the time before which no attempt starts.
+func WithDeliverAt(at time.Time) Option { return Option{"deliver_at", at.UTC()} }
+
+// WithTTL lets the message expire. It is rounded up to seconds.
+func WithTTL(ttl time.Duration) Option { return Option{"ttl_seconds", seconds(ttl)} }
+
+// WithExpiresAt sets the time after which no attempt starts.
+func WithExpiresAt(at time.Time) Option { return Option{"expires_at", at.UTC()} }
+
+// WithMaxRetries replaces the target's limit of retries after the first attempt.
+func WithMaxRetries(retries int) Option { return Option{"max_retries", retries} }
+
+// WithKeepReply makes the hub keep the reply with the message.
+func WithKeepReply() Option { return Option{"keep_reply", true} }
+
+// fields is a JSON object. It is encoded in the order of its keys, so a repeat has the same bytes.
+type fields map[string]any
+
+func fieldsOf(options []Option) fields {
+	set := fields{}
+	for _, option := range options {
+		if option.field != "" {
+			set[option.field] = option.value
+		}
+	}
+	return set
+}
+
+// newMessage takes "target_service" or "topic" as the kind of the recipient.
+func newMessage(kind, recipient, messageType string, content any, options []Option) fields {
+	message := fieldsOf(options)
+	message[kind] = recipient
+	message["message_type"] = messageType
+	message["content"] = content
+	return message
+}
+
+// takeKey removes the caller's idempotency key, which a call has in a header, or makes a new one.
+func (f fields) takeKey() string {
+	key, ok := f["idempotency_key"].(string)
+	if !ok {
+		return newKey()
+	}
+
+	delete(f, "idempotency_key")
+	return key
+}
