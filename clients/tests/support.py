@@ -86,6 +86,11 @@ class Process(subprocess.Popen):
 def program(name, variant, folder, **env):
     """Starts one of `programs`. `variant` is the language and the program's argument: `python:asgi`."""
     language, _, mode = variant.partition(":")
+    if language == "go":
+        # A data race ends the program, and so fails its test.
+        env["GORACE"] = "halt_on_error=1 atexit_sleep_ms=0"
+        return Process([PROJECT / f"go/bin/{name}", mode], folder, os.environ | env)
+
     runtime, suffix = (sys.executable, "py") if language == "python" else ("node", "mjs")
     return Process([runtime, PROJECT / f"programs/{name}.{suffix}", mode], folder, os.environ | env)
 

@@ -10,7 +10,7 @@ from message_hub import ReplyError
 from message_hub.testing import HubServer
 from support import Process, ended, service, until
 
-consumers = pytest.mark.parametrize("variant", ["python:pull", "node:pull"])
+consumers = pytest.mark.parametrize("variant", ["python:pull", "node:pull", "go:pull"])
 
 NGINX = """
 daemon off; master_process off; pid nginx.pid; events {{}}
@@ -69,7 +69,17 @@ def test_work_is_acked_after_an_outage_that_outlasts_its_last_lease(server, hub,
 
 
 @pytest.mark.parametrize(
-    "variant", ["python:pull", "python:pull-async", "python:asgi", "python:wsgi", "node:pull", "node:express"]
+    "variant",
+    [
+        "python:pull",
+        "python:pull-async",
+        "python:asgi",
+        "python:wsgi",
+        "node:pull",
+        "node:express",
+        "go:pull",
+        "go:push",
+    ],
 )
 def test_a_handler_that_times_out_has_failed_even_if_it_returns(server, hub, variant, tmp_path):
     with service(server, variant, tmp_path, TIMEOUT="2") as target:
@@ -94,7 +104,7 @@ def test_a_consumer_works_with_the_hub_of_the_last_release(variant, monkeypatch,
             hub.request(consumer.name, "not-json", None)
 
 
-@consumers
+@pytest.mark.parametrize("variant", ["python:pull", "node:pull"])
 def test_a_consumer_warns_and_works_on_if_the_hub_has_no_check_backs(server, hub, nginx, variant, tmp_path):
     (tmp_path / "old-hub").touch()
     with service(server, variant, tmp_path, MESSAGE_HUB_URL=nginx) as consumer:

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from go_project import create_tables
 from message_hub.testing import HubServer
 from support import effects, message_leader, service, until
 
@@ -17,7 +18,7 @@ TRANSFERS_PER_FAULT = 25
 
 
 @pytest.mark.parametrize("database", ["postgres"], indirect=True)
-@pytest.mark.parametrize("variant", ["python:pull", "node:pull"])
+@pytest.mark.parametrize("variant", ["python:pull", "node:pull", "go:pull"])
 def test_each_transfer_takes_effect_exactly_once(variant, database, tmp_path):
     db, env = database
     rng = random.Random(1)
@@ -27,6 +28,9 @@ def test_each_transfer_takes_effect_exactly_once(variant, database, tmp_path):
     with HubServer() as server, ExitStack() as processes:
         hub = server.client("teller")
         _, node = message_leader(hub, server.folder / "data")
+        if variant == "go:pull":
+            create_tables(server, db, env["POSTGRES"])
+            server.relay(env["POSTGRES"], sender="bank")
 
         def start():
             worker = processes.enter_context(

@@ -7,7 +7,7 @@ import pytest
 from message_hub.testing import HubServer
 from support import http, http_server, kill, message_leader, program, unique_name, until
 
-pytestmark = pytest.mark.parametrize("variant", ["python:sync", "python:async", "node"])
+pytestmark = pytest.mark.parametrize("variant", ["python:sync", "python:async", "node", "go"])
 
 
 def start_burst(server, variant, folder, first_url):

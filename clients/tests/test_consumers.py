@@ -7,7 +7,7 @@ import pytest
 
 from support import SECRET, ended, program, service, unique_name, until
 
-pytestmark = pytest.mark.parametrize("variant", ["python:pull", "python:pull-async", "node:pull"])
+pytestmark = pytest.mark.parametrize("variant", ["python:pull", "python:pull-async", "node:pull", "go:pull"])
 
 
 def test_a_job_outlasts_its_lease_and_survives_the_death_of_its_consumer(server, hub, variant, tmp_path):

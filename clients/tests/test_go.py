@@ -1,65 +1,118 @@
-"""The code of docs/go.md."""
+"""The code of docs/go.md, and what the shared suite does not ask of the Go module."""
 
-import json
 import os
-import re
-import shutil
-from datetime import datetime, timedelta, timezone
+from concurrent.futures import ThreadPoolExecutor
 
-import psycopg
 import pytest
-from standardwebhooks import Webhook
 
-from support import OLD_SECRET, PROJECT, ROOT, SECRET, Process, ended, http, run
+from go_project import GO_PROJECT, create_tables
+from relays import only_postgres
+from support import SECRET, ended, http, program, pull_service, record_delivery, run, service, until
 
-
-@pytest.fixture(scope="module")
-def module(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("go")
-    for block in re.findall(r"```go\n(.*?)```", (ROOT / "docs/go.md").read_text(), re.S):
-        (folder / block.split()[1]).write_text(block.replace(":3000", ":0"))
-    shutil.copy(PROJECT / "programs/send_test.go", folder)
-    run("go", "mod", "init", "mail", cwd=folder)
-    return folder
+TRACE_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 
 
-@pytest.fixture(scope="module")
-def receiver(server, module):
-    run("go", "build", cwd=module)
-    with Process([module / "mail"], module, os.environ | {"MAIL_SECRET": SECRET}) as process:
-        address = process.expect(r"listening on (\S+)\n")[1]
-        process.url = f"http://{address}/hub"
-        server.client("mail").register(process.url, signing_secret=SECRET)
-        yield process
-
-
-def test_the_code_passes_gofmt_and_vet(module):
-    assert run("gofmt", "-d", module) == ""
-    run("go", "vet", cwd=module)
-
-
-def test_the_receiver_takes_only_a_fresh_signature_of_the_same_body(receiver):
-    def status(*secrets, minutes=0, body="{}"):
-        time = datetime.now(timezone.utc) + timedelta(minutes=minutes)
-        headers = {
-            "webhook-id": "1",
-            "webhook-timestamp": str(int(time.timestamp())),
-            "webhook-signature": " ".join(Webhook(secret).sign("1", time, "{}") for secret in secrets),
-        }
-        return http.post(f"{receiver.url}/messages", headers=headers, content=body).status_code
-
-    assert status(SECRET) == status(OLD_SECRET, SECRET) == 204
-    assert status() == status(OLD_SECRET) == status(SECRET, body="{ }") == 401
-    assert status(SECRET, minutes=-6) == status(SECRET, minutes=6) == 401
-
-
-@pytest.mark.parametrize("database", ["postgres"], indirect=True)
-def test_the_insert_reaches_the_receiver(server, hub, module, receiver, database):
+@pytest.fixture
+def postgres_env(server, database):
     db, env = database
-    db.execute(server.run("relay", "--database", env["POSTGRES"], "--print-schema"))
-    sql, values = json.loads(run("go", "test", cwd=module).splitlines()[0])
-    psycopg.RawCursor(db).execute(sql, values)
+    create_tables(server, db, env["POSTGRES"])
+    db.execute("CREATE TABLE accounts (name TEXT)")
+    return env
 
-    server.relay(env["POSTGRES"])
-    message_id = receiver.expect(r'(\S+): welcome "Zoë"')[1]
-    assert ended(hub, message_id)["status"] == "delivered"
+
+def deliver(target, delivery):
+    headers, body = delivery
+    return http.post(f"{target.url}/messages", headers=headers, content=body).status_code
+
+
+def test_the_calls_pass_their_tests_against_a_real_hub(server):
+    assert "--- PASS" in run(GO_PROJECT / "bin/calls.test", "-test.v", env=os.environ | server.env)
+
+
+def test_the_greeter_of_the_manual_serves_its_sender_and_a_topic(server, hub, tmp_path):
+    with program("greeter", "go", tmp_path, **server.env) as greeter:
+        greeter.expect("Go is ready")
+        with program("send", "go", tmp_path, **server.env) as sender:
+            sender.expect("Hello, Zoë")
+            assert ended(hub, sender.expect(r"Sent (\S+)")[1])["status"] == "delivered"
+
+        hub.create_topic("characters")
+        server.run("topics", "subscribe", "characters", "greeter")
+        hub.publish("characters", "greet", {"name": "Bo"})
+        greeter.expect("Greeting Bo")
+
+        greeter.terminate()
+        assert greeter.wait(60) == 0
+
+
+@only_postgres
+def test_two_replicas_with_the_same_message_open_one_account(server, db, postgres_env, tmp_path):
+    delivery = record_delivery(server, "open", "Zoë")
+    env = postgres_env | {"PGAPPNAME": "replica"}
+
+    def waiting_replicas():
+        db.execute("SELECT pg_stat_clear_snapshot()")
+        sql = "SELECT 1 FROM pg_stat_activity WHERE application_name = 'replica' AND wait_event_type = 'Lock'"
+        return len(db.execute(sql).fetchall())
+
+    with (
+        service(server, "go:push", tmp_path, **env) as one,
+        service(server, "go:push", tmp_path, **env) as other,
+        ThreadPoolExecutor() as pool,
+    ):
+        with db.transaction():
+            db.execute("LOCK accounts")
+            responses = [pool.submit(deliver, replica, delivery) for replica in (one, other)]
+            until(lambda: waiting_replicas() == 2)
+        assert [response.result() for response in responses] == [204, 204]
+    assert db.execute("SELECT name FROM accounts").fetchall() == [("Zoë",)]
+
+    with program("mail", "go", tmp_path, MAIL_SECRET=SECRET, **server.env) as mail:
+        mail.expect("Listening")
+        assert len(db.execute("SELECT id FROM hub_outgoing").fetchall()) == 1
+        server.relay(env["POSTGRES"])
+        mail.expect("Welcome, Zoë")
+
+
+@only_postgres
+def test_a_failed_transaction_does_not_count_as_handled(server, db, postgres_env, tmp_path):
+    delivery = record_delivery(server, "open", "Ada")
+    with service(server, "go:push", tmp_path, **postgres_env) as target:
+        db.execute("ALTER TABLE hub_outgoing RENAME TO missing")
+        assert deliver(target, delivery) == 500
+        assert db.execute("SELECT name FROM accounts").fetchall() == []
+
+        db.execute("ALTER TABLE missing RENAME TO hub_outgoing")
+        assert deliver(target, delivery) == 204
+        assert db.execute("SELECT name FROM accounts").fetchall() == [("Ada",)]
+
+
+@only_postgres
+@pytest.mark.parametrize("variant", ["go:push", "go:pull"])
+def test_the_sends_of_a_handler_inherit_its_trace_and_correlation_id(server, variant, postgres_env, tmp_path):
+    sink = pull_service(server)
+    topic = f"{sink.service}.events"
+    sink.create_topic(topic)
+    sink.subscribe(topic)
+    server.relay(postgres_env["POSTGRES"])
+    metadata = {"correlation_id": "order é+1%"}
+    headers = {"Authorization": f"Bearer {server.token}", "traceparent": f"00-{TRACE_ID}-00f067aa0ba902b7-01"}
+
+    def receive():
+        poll = {"wait_seconds": 20, "lease_seconds": 300}
+        return sink.call("POST", f"/services/{sink.service}/receive", poll)["messages"]
+
+    with service(server, variant, tmp_path, **postgres_env) as target:
+        body = {
+            "target_service": target.name,
+            "message_type": "forward",
+            "content": topic,
+            "metadata": metadata,
+        }
+        http.post(f"{server.url}/api/v1/messages", json=body, headers=headers).raise_for_status()
+        forwarded = until(receive) + until(receive)
+
+    assert {message["message_type"] for message in forwarded} == {"direct", "outgoing"}
+    for message in forwarded:
+        assert message["metadata"] == metadata
+        assert TRACE_ID in message["traceparent"]

@@ -18,6 +18,8 @@ VARIANTS = [
     "node:express",
     "node:fetch",
     "node:pull",
+    "go:push",
+    "go:pull",
 ]
 
 
@@ -100,7 +102,8 @@ def test_a_delay_for_one_message_lets_the_others_pass(hub, target):
 
 def test_a_failed_attempt_names_the_code_line_and_the_host(hub, target):
     [attempt] = ended(hub, hub.send(target, "fail-once", "bug", max_retries=0))["attempts"]
-    assert re.search(rf" at service\.(py|mjs):\d+ on {re.escape(socket.gethostname())}", attempt["response"])
+    host = re.escape(socket.gethostname())
+    assert re.search(rf" at service\.(py|mjs|go):\d+ on {host}", attempt["response"])
 
 
 def test_a_step_without_a_handler_is_not_a_rejection(hub, target):

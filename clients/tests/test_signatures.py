@@ -20,7 +20,9 @@ from support import (
 )
 
 
-@pytest.fixture(scope="module", params=["python:asgi", "python:wsgi", "node:express", "node:fetch"])
+@pytest.fixture(
+    scope="module", params=["python:asgi", "python:wsgi", "node:express", "node:fetch", "go:push"]
+)
 def target(request, server, tmp_path_factory):
     with service(server, request.param, tmp_path_factory.mktemp("service")) as process:
         yield process
