@@ -35,9 +35,10 @@ pub(crate) struct RequestBody {
 }
 
 impl RequestBody {
-    /// The bytes of an optional object; `{}` if there are none. Many clients name a content type even if they send no body.
+    /// The bytes of an optional object; `{}` if there are none. Many clients name a content type even if they send no body,
+    /// and generated ones send `null` for a body that is left out.
     pub(crate) fn or_empty_object(&self) -> &[u8] {
-        if self.bytes.trim_ascii().is_empty() { b"{}" } else { &self.bytes }
+        if matches!(self.bytes.trim_ascii(), b"" | b"null") { b"{}" } else { &self.bytes }
     }
 }
 

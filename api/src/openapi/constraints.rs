@@ -6,15 +6,16 @@
 use std::collections::BTreeSet;
 
 use hub_core::message::IdempotencyKey;
+use serde_json::json;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{
-    AdditionalProperties, AllOf, AnyOf, AnyOfBuilder, KnownFormat, Object, RefBuilder, Schema, SchemaFormat,
-    SchemaType, Type,
+    AdditionalProperties, AllOf, AnyOf, AnyOfBuilder, KnownFormat, Object, OneOfBuilder, RefBuilder, Schema,
+    SchemaFormat, SchemaType, Type,
 };
 use utoipa::openapi::{Components, Ref, RefOr, Required, Response};
 
 /// Where schemas are.
-const SCHEMAS: &str = "#/components/schemas/";
+pub(super) const SCHEMAS: &str = "#/components/schemas/";
 /// The names of services, branches and instances.
 const NAME_PATTERN: &str = "^[a-z0-9][a-z0-9._-]*$";
 /// The longest of these names.
@@ -49,7 +50,7 @@ pub(super) fn complete(components: &mut Components) {
                 allow_additional_properties(property);
                 if let Some(choice) = EnumProperty::read(property).filter(|choice| sets.contains(&choice.set))
                 {
-                    *property = choice.schema(is_request);
+                    *property = if is_request { choice.closed() } else { choice.open() };
                 }
             }
         }
@@ -74,7 +75,7 @@ fn merge(parts: &AllOf) -> Object {
 }
 
 /// The objects that a schema consists of.
-fn objects(schema: &mut Schema) -> Box<dyn Iterator<Item = &mut Object> + '_> {
+pub(super) fn objects(schema: &mut Schema) -> Box<dyn Iterator<Item = &mut Object> + '_> {
     match schema {
         Schema::Object(object) => Box::new(std::iter::once(object)),
         Schema::AllOf(parts) => Box::new(parts.items.iter_mut().filter_map(|part| match part {
@@ -106,20 +107,32 @@ impl EnumProperty {
         Some(Self { set, description, nullable })
     }
 
-    /// Its schema. Unless it is closed, any other text is allowed, too.
-    fn schema(self, closed: bool) -> RefOr<Schema> {
-        if closed && !self.nullable {
+    /// A schema that takes only the values of the set.
+    fn closed(self) -> RefOr<Schema> {
+        if !self.nullable {
             let named = RefBuilder::new().ref_location_from_schema_name(self.set);
             return named.description(self.description).into();
         }
-        let mut any = AnyOfBuilder::new().description(self.description).item(Ref::from_schema_name(self.set));
-        if !closed {
-            any = any.item(Object::with_type(Type::String));
-        }
-        if self.nullable {
-            any = any.item(Object::with_type(Type::Null));
-        }
-        any.into()
+        let any = AnyOfBuilder::new().description(self.description).item(Ref::from_schema_name(self.set));
+        any.item(Object::with_type(Type::Null)).into()
+    }
+
+    /// A schema that takes any text, in the set or not.
+    ///
+    /// In this form, openapi-generator gives the field the enum's type. For "the enum or a string", it makes a wrapper that
+    /// equals no value of the enum.
+    fn open(self) -> RefOr<Schema> {
+        let known = Ref::from_schema_name(self.set);
+        let mut unknown = Object::with_type(SchemaType::AnyValue);
+        // utoipa has no field for this keyword.
+        unknown.extensions.get_or_insert_default().insert("not".to_owned(), json!(known));
+
+        let kind = if self.nullable {
+            SchemaType::from_iter([Type::String, Type::Null])
+        } else {
+            Type::String.into()
+        };
+        OneOfBuilder::new().schema_type(kind).description(self.description).item(known).item(unknown).into()
     }
 }
 
@@ -159,7 +172,7 @@ pub(super) fn complete_operation(operation: &mut Operation) {
     for content in body.content.values_mut() {
         let RefOr::T(content) = content else { continue };
         let Some(RefOr::T(Schema::OneOf(choice))) = &content.schema else { continue };
-        // A body can be left out, but it is never null.
+        // Null means the same as no body, so clients need no type for it.
         content.schema = choice.items.iter().find(|item| !is_null(item)).cloned();
         body.required = Some(Required::False);
     }

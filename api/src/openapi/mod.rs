@@ -1,7 +1,9 @@
 //! Generates the OpenAPI document from the handlers, and checks that `openapi.json`, which nodes serve, equals it.
 
+mod collections;
 mod constraints;
 mod problems;
+mod successes;
 mod webhooks;
 
 use std::fs;
@@ -83,7 +85,14 @@ fn the_served_document_is_up_to_date() {
     let mut document = generate();
     problems::complete(&mut document);
     document.webhooks = Some(webhooks::paths());
-    document.components.iter_mut().for_each(constraints::complete);
+
+    let components = document.components.get_or_insert_default();
+    constraints::complete(components);
+    for operation in document.paths.paths.values_mut().flat_map(problems::operations) {
+        collections::mark_optional(operation, &mut components.schemas);
+        successes::widen_first(operation, &mut components.schemas);
+    }
+
     VERSION_PLACEHOLDER.clone_into(&mut document.info.version);
     let fresh = document.to_pretty_json().unwrap() + "\n";
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("openapi.json");

@@ -20,18 +20,18 @@ use crate::harness::{Call, Harness};
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-vendor=value";
 
-fn document() -> Value {
+pub fn document() -> Value {
     serde_json::from_str(&hub_api::document("0.0.0")).unwrap()
 }
 
 /// The schema behind a reference.
-fn resolve_ref<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
+pub fn resolve_ref<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
     let pointer = schema["$ref"].as_str().and_then(|text| text.strip_prefix('#'));
     pointer.map_or(schema, |pointer| document.pointer(pointer).unwrap())
 }
 
 /// Every operation with its method, path and id.
-fn operations(document: &Value) -> impl Iterator<Item = (Method, &str, &str, &Value)> {
+pub fn operations(document: &Value) -> impl Iterator<Item = (Method, &str, &str, &Value)> {
     document["paths"].as_object().unwrap().iter().flat_map(|(path, item)| {
         item.as_object().unwrap().iter().map(move |(method, operation)| {
             let method = method.to_uppercase().parse().unwrap();
@@ -106,17 +106,20 @@ async fn every_example_of_a_request_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_body_that_can_be_left_out_is_never_null() {
+async fn an_optional_body_can_be_left_out_or_null() {
     let document = document();
     for (method, path, id, operation) in operations(&document) {
         let Some(body) = operation.get("requestBody") else { continue };
         if body["required"] != false {
             continue;
         }
-        let rig = harness().await;
-        let path = fill_path(&rig, path).await;
-        let response = rig.call(Call::new(method, &path).admin()).await;
-        assert!(response.status.is_success(), "{id}: {} {}", response.status, response.text());
+
+        for is_null in [false, true] {
+            let rig = harness().await;
+            let call = Call::new(method.clone(), &fill_path(&rig, path).await).admin();
+            let response = rig.call(if is_null { call.text("null\n") } else { call }).await;
+            assert!(response.status.is_success(), "{id}: {} {}", response.status, response.text());
+        }
         assert!(body["content"]["application/json"]["schema"]["$ref"].is_string(), "{id}: {body}");
     }
 }
@@ -216,6 +219,7 @@ async fn services_get_the_calls_that_the_document_describes() {
     let id = record.message.id;
     let extras = json!({
         "topic": name,
+        "tenant": "acme",
         "publication_id": id,
         "saga": {"origin": {"id": id, "step": "pay", "phase": "action"}, "replies": r#"{"reserve":7}"#},
         "schedule": {"name": "nightly", "scheduled_at": "2027-01-01T02:30:00+01:00"},

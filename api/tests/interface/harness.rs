@@ -61,8 +61,9 @@ fn closed(mut document: Value) -> Value {
     match &mut document {
         Value::Object(fields) => {
             fields.values_mut().for_each(|value| *value = closed(value.take()));
-            if let Some(choices) = fields.get_mut("anyOf").and_then(Value::as_array_mut) {
-                choices.retain(|choice| *choice != json!({"type": "string"}));
+            if let Some(excluded) = fields.get_mut("not") {
+                // Of "not in the enum", this leaves only null.
+                *excluded = json!({"type": "string"});
             }
         }
         Value::Array(items) => items.iter_mut().for_each(|value| *value = closed(value.take())),
@@ -336,7 +337,8 @@ fn check(method: &Method, path: &str, answer: &TestResponse) {
         .find(|(documented, _)| kind.starts_with(documented.as_str()))
         .unwrap_or_else(|| panic!("{method} {path}: {kind} is not documented"));
     if kind.contains("json") {
-        let schema = with_components(&DOCUMENT, &media["schema"]);
+        let schema =
+            with_components(&DOCUMENT, media.get("x-exact-schema").unwrap_or_else(|| &media["schema"]));
         let validator = jsonschema::validator_for(&schema).unwrap();
         if let Err(error) = validator.validate(&answer.json()) {
             panic!("{method} {path}: {error} at {}: {}", error.instance_path(), answer.text());

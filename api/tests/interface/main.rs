@@ -29,6 +29,7 @@ mod fake_consumers;
 mod fake_direct;
 mod fake_transactions;
 mod fakes;
+mod generators;
 mod harness;
 mod held_messages;
 mod hidden_headers;

@@ -23,7 +23,7 @@ export interface components {
       /** @description True when an earlier request with the same key had sent it. */
       replayed?: boolean;
       /** @description Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /**
      * @description What a rule does with a call that it does not allow: `enforce` refuses it, and `report` only counts it.
@@ -51,7 +51,7 @@ export interface components {
        */
       label?: string | null;
       /** @description What happens to the others; default `enforce`. */
-      mode?: components["schemas"]["AccessMode"] | string;
+      mode?: string & (components["schemas"]["AccessMode"] | unknown);
       /**
        * @description A message must match one of these. If left out, everyone may send.
        * @default null
@@ -177,7 +177,7 @@ export interface components {
        * @description The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it;
        *     `reply_cut` if the reply was too long, incomplete or not text.
        */
-      error_class: components["schemas"]["ErrorClass"] | string | null;
+      error_class: (string | null) & (components["schemas"]["ErrorClass"] | unknown);
       /**
        * Format: int32
        * @description The HTTP status, if the target answered.
@@ -196,7 +196,7 @@ export interface components {
        */
       number: number;
       /** @description `delivered`, `failed`, `rejected`, `not_sent`, `no_answer` or `hub_fault`. */
-      outcome: components["schemas"]["AttemptOutcome"] | string;
+      outcome: string & (components["schemas"]["AttemptOutcome"] | unknown);
       /** @description First KiB of the answer's body, or all of a reply. */
       response: string | null;
       /**
@@ -389,6 +389,41 @@ export interface components {
       /** @description One result for each message, in the order of the request. */
       results: components["schemas"]["BatchItem"][];
     };
+    /** @description The fields of `DecidedView` or `BegunView`. The HTTP status says which. */
+    BeginTransactionResult: {
+      /**
+       * Format: int64
+       * @description The term of its last change.
+       */
+      epoch?: number;
+      /**
+       * Format: date-time
+       * @description When it times out and is rolled back; null once it is decided.
+       */
+      expires_at?: string | null;
+      /**
+       * Format: uuid
+       * @description The transaction.
+       */
+      id: string;
+      /** @description True if it is committed, but the database has lost one of its messages in a failover. */
+      message_lost?: boolean;
+      /** @description Messages that are delivered only if it commits. */
+      messages?: string[];
+      /** @description Participants that did not follow the decision: settle the part of each by hand, then resolve it. */
+      not_followed?: components["schemas"]["SplitView"][];
+      /** @description `committed` or `aborted`, which is final. */
+      outcome?: string & (components["schemas"]["TransactionOutcome"] | unknown);
+      /** @description Whether participants and messages have followed the decision. */
+      phase2?: string & (components["schemas"]["Phase2"] | unknown);
+      /** @description Its current state. */
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
+      /**
+       * Format: int64
+       * @description Rises when participants or messages join; also sent as `ETag`.
+       */
+      version?: number;
+    };
     /** @description A transaction that was begun. */
     BegunView: {
       /**
@@ -409,7 +444,7 @@ export interface components {
       /** @description Messages that are delivered only if it commits. */
       messages?: string[];
       /** @description Its current state. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
       /**
        * Format: int64
        * @description Rises when participants or messages join; also sent as `ETag`.
@@ -489,14 +524,14 @@ export interface components {
        * @description Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it,
        *     slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand).
        */
-      state: components["schemas"]["BranchState"] | string;
+      state: string & (components["schemas"]["BranchState"] | unknown);
       /**
        * Format: int32
        * @description Timeout of one call, in milliseconds.
        */
       timeout_ms?: number | null;
       /** @description `prepared`, `read_only` or `no`; null until the cluster has recorded the vote. */
-      vote: components["schemas"]["Vote"] | string | null;
+      vote: (string | null) & (components["schemas"]["Vote"] | unknown);
       waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
     /** @description One participant's vote. */
@@ -508,7 +543,7 @@ export interface components {
       /** @description The service. */
       service: string;
       /** @description `prepared`, `read_only` or `no`; null if the cluster does not know. */
-      vote: components["schemas"]["Vote"] | string | null;
+      vote: (string | null) & (components["schemas"]["Vote"] | unknown);
     };
     /** @description The messages for the target, from counters that may lag slightly. */
     BreakerBacklog: {
@@ -633,16 +668,16 @@ export interface components {
        */
       at: string;
       /** @description By whom. */
-      by: components["schemas"]["EventSource"] | string;
+      by: string & (components["schemas"]["EventSource"] | unknown);
       /**
        * Format: int64
        * @description The breaker's epoch after the change.
        */
       epoch: number;
       /** @description The state before. */
-      from: components["schemas"]["StateView"] | string;
+      from: string & (components["schemas"]["StateView"] | unknown);
       /** @description The mode that was set, or that ended. */
-      mode?: components["schemas"]["ModeView"] | string | null;
+      mode?: (string | null) & (components["schemas"]["ModeView"] | unknown);
       /**
        * Format: int64
        * @description The node.
@@ -656,14 +691,14 @@ export interface components {
       /** @description Why, in the operator's words. */
       reason?: string | null;
       /** @description The state after. */
-      to: components["schemas"]["StateView"] | string;
+      to: string & (components["schemas"]["StateView"] | unknown);
       /**
        * Format: int32
        * @description Number of nodes that voted the target unhealthy.
        */
       unhealthy?: number | null;
       /** @description Why. */
-      why: components["schemas"]["EventWhy"] | string;
+      why: string & (components["schemas"]["EventWhy"] | unknown);
     };
     /** @description The last changes of a breaker, at most 100, newest first. */
     BreakerEvents: {
@@ -790,7 +825,7 @@ export interface components {
       /** @description The operator who set the current mode. */
       actor?: string | null;
       /** @description What applies at this moment, from `state`, `mode` and the time. */
-      effective_state: components["schemas"]["EffectiveState"] | string;
+      effective_state: string & (components["schemas"]["EffectiveState"] | unknown);
       /**
        * Format: int64
        * @description Rises with each change; also sent as `ETag`. 0: the breaker has never changed.
@@ -812,7 +847,7 @@ export interface components {
        */
       last_success_time?: string | null;
       /** @description Who decides whether deliveries go out. */
-      mode: components["schemas"]["ModeView"] | string;
+      mode: string & (components["schemas"]["ModeView"] | unknown);
       /**
        * Format: date-time
        * @description When the mode ends and `auto` applies again.
@@ -836,7 +871,7 @@ export interface components {
        */
       service: string;
       /** @description The state agreed by the cluster. */
-      state: components["schemas"]["StateView"] | string;
+      state: string & (components["schemas"]["StateView"] | unknown);
       /**
        * Format: int32
        * @description Openings without a long enough healthy period in between. Each one makes the next last longer.
@@ -866,7 +901,7 @@ export interface components {
        */
       may_have_arrived: boolean;
       /** @description `cancelled`. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /**
      * @description Which of the missed runs is sent.
@@ -903,7 +938,7 @@ export interface components {
       /** @description Details of the result. */
       detail: string;
       /** @description `ok`, `degraded` or `failing`. */
-      status: components["schemas"]["CheckStatus"] | string;
+      status: string & (components["schemas"]["CheckStatus"] | unknown);
     };
     /** @description The check-backs that are due for a sender. */
     CheckBackList: {
@@ -1009,7 +1044,7 @@ export interface components {
       /** @description `message_type`. */
       message_type: string;
       /** @description `reason`. */
-      reason: components["schemas"]["DeadReason"] | string;
+      reason: string & (components["schemas"]["DeadReason"] | unknown);
       /** @description `service`. */
       service: string;
       /** @description `target_reason`; left out if the caller may not read contents. */
@@ -1047,7 +1082,7 @@ export interface components {
        */
       oldest: string;
       /** @description Why the hub gave up. */
-      reason: components["schemas"]["DeadReason"] | string;
+      reason: string & (components["schemas"]["DeadReason"] | unknown);
       /** @description The service that they were for. */
       service: string;
       /**
@@ -1071,7 +1106,7 @@ export interface components {
        */
       id: string;
       /** @description Its state now: `pending` or `discarded`. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /**
      * @description Why the hub gave up on a message.
@@ -1090,11 +1125,11 @@ export interface components {
       /** @description Participants that did not follow the decision: settle the part of each by hand, then resolve it. */
       not_followed?: components["schemas"]["SplitView"][];
       /** @description `committed` or `aborted`, which is final. */
-      outcome: components["schemas"]["TransactionOutcome"] | string;
+      outcome: string & (components["schemas"]["TransactionOutcome"] | unknown);
       /** @description Whether participants and messages have followed the decision. */
-      phase2: components["schemas"]["Phase2"] | string;
+      phase2: string & (components["schemas"]["Phase2"] | unknown);
       /** @description Its current state. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
     };
     /**
      * @description A message, as its target gets it.
@@ -1216,7 +1251,7 @@ export interface components {
     /** @description How messages are delivered. */
     DeliveryView: {
       /** @description What the body of a pushed message holds: `envelope` or `content`. */
-      body?: components["schemas"]["BodyFormat"] | string;
+      body?: string & (components["schemas"]["BodyFormat"] | unknown);
       /**
        * @description Additional headers for every delivery. Others than the service itself and operators see `(hidden)` instead of the
        *     values.
@@ -1225,7 +1260,7 @@ export interface components {
         [key: string]: string;
       };
       /** @description How the `Idempotency-Key` header is written: `bare` or `quoted`. */
-      idempotency_key: components["schemas"]["KeyForm"] | string;
+      idempotency_key: string & (components["schemas"]["KeyForm"] | unknown);
       /**
        * Format: int32
        * @description Seconds after which an undelivered message becomes a dead letter; the hub's setting if absent.
@@ -1237,9 +1272,9 @@ export interface components {
        */
       max_concurrency: number;
       /** @description `push`, `pull`, or `topic` for a topic. */
-      mode: components["schemas"]["ServiceMode"] | string;
+      mode: string & (components["schemas"]["ServiceMode"] | unknown);
       /** @description What a dead letter does to its ordering key: `skip_dead_letters` or `strict`. */
-      ordering?: components["schemas"]["KeyOrdering"] | string;
+      ordering?: string & (components["schemas"]["KeyOrdering"] | unknown);
       /** @description Appended to the instance's URL. */
       path: string;
       /**
@@ -1258,7 +1293,7 @@ export interface components {
       /** @description What the sender sends; absent for a subscriber. */
       message_type?: string | null;
       /** @description The mode of the rule at that time. */
-      mode: components["schemas"]["AccessMode"] | string;
+      mode: string & (components["schemas"]["AccessMode"] | unknown);
       /** @description The sender or the subscriber. */
       service: string;
       /** @description The service or the topic that has the rule. */
@@ -1445,7 +1480,7 @@ export interface components {
       /** @description The service that it is about. */
       service?: string | null;
       /** @description `critical`, `warning` or `notice`. */
-      severity: components["schemas"]["Severity"] | string;
+      severity: string & (components["schemas"]["Severity"] | unknown);
       /**
        * Format: date-time
        * @description Since when, if that is known.
@@ -1462,7 +1497,7 @@ export interface components {
     /** @description The messages from one sender to one target. */
     FlowStats: {
       /** @description Set if an access rule has not allowed some of it: `enforce` if it has refused any. */
-      denied?: components["schemas"]["AccessMode"] | string | null;
+      denied?: (string | null) & (components["schemas"]["AccessMode"] | unknown);
       /**
        * @description True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
        *     a backlog but no registration.
@@ -1471,7 +1506,7 @@ export interface components {
       /** @description A service or, for the copies of publications, their topic. */
       sender: string;
       /** @description Set if it is `failing`: `warning` if the only reason is that some attempts failed, fewer than half; otherwise `critical`. */
-      severity?: components["schemas"]["Severity"] | string | null;
+      severity?: (string | null) & (components["schemas"]["Severity"] | unknown);
       /** @description A service or a topic. */
       target: string;
       /** @description The whole period. */
@@ -1563,7 +1598,7 @@ export interface components {
        */
       node_id: number;
       /** @description `ok`, `degraded` or `failing`: the worst of the checks. */
-      status: components["schemas"]["CheckStatus"] | string;
+      status: string & (components["schemas"]["CheckStatus"] | unknown);
       /** @description Its software version. */
       version: string;
     };
@@ -1633,7 +1668,7 @@ export interface components {
        */
       interval_s: number;
       /** @description `http`, `tcp`, `ttl` or `none`. */
-      kind: components["schemas"]["HealthCheckKind"] | string;
+      kind: string & (components["schemas"]["HealthCheckKind"] | unknown);
       /** @description Path for `http`. */
       path: string;
       /**
@@ -1654,7 +1689,7 @@ export interface components {
       /** @description Whether its instances are checked. If not, only the circuit breaker shows whether they work. */
       checked: boolean;
       /** @description How it gets its messages. Only with `push` does it have instances. */
-      mode: components["schemas"]["ServiceMode"] | string;
+      mode: string & (components["schemas"]["ServiceMode"] | unknown);
       pause?: components["schemas"]["ServicePause"] | null;
       /** @description Deliveries are paused. */
       paused: boolean;
@@ -1663,7 +1698,7 @@ export interface components {
       /** @description The service. */
       service: string;
       /** @description Its health. */
-      status: components["schemas"]["ServiceStatus"] | string;
+      status: string & (components["schemas"]["ServiceStatus"] | unknown);
       /** @description All instances. */
       total: number;
     };
@@ -1694,7 +1729,7 @@ export interface components {
       /** @description `true` after a discard if the store has lost writes since the message was accepted: it may have been released and delivered. */
       may_have_arrived?: boolean;
       /** @description Its current state. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /** @description One check of an instance. */
     InstanceCheck: {
@@ -1709,7 +1744,7 @@ export interface components {
        */
       detail: string;
       /** @description The result of this check alone, before thresholds; absent if the check failed because of the hub itself. */
-      result?: components["schemas"]["HealthView"] | string | null;
+      result?: (string | null) & (components["schemas"]["HealthView"] | unknown);
       /**
        * Format: int32
        * @description How long it took, in milliseconds.
@@ -1724,7 +1759,7 @@ export interface components {
        */
       checked_by?: number | null;
       /** @description The result of the checks. Without checks, `critical` while the circuit breaker is open. */
-      health: components["schemas"]["HealthView"] | string;
+      health: string & (components["schemas"]["HealthView"] | unknown);
       /**
        * Format: date-time
        * @description When `health` changed last.
@@ -1762,7 +1797,7 @@ export interface components {
     /** @description Why an instance gets no deliveries for a while. To end that, reset the circuit breaker. */
     InstanceRest: {
       /** @description `retry_after`: the instance asked for a pause. `hub_fault`: a node could not call it because of a fault of its own. */
-      reason: components["schemas"]["RestReason"] | string;
+      reason: string & (components["schemas"]["RestReason"] | unknown);
       /**
        * Format: date-time
        * @description Until when.
@@ -1772,7 +1807,7 @@ export interface components {
     /** @description An instance of a service. */
     InstanceView: {
       /** @description The result of the checks. */
-      health: components["schemas"]["HealthView"] | string;
+      health: string & (components["schemas"]["HealthView"] | unknown);
       /**
        * Format: date-time
        * @description When `health` last changed.
@@ -1858,7 +1893,7 @@ export interface components {
       /** @description Of this type. */
       message_type?: string | null;
       /** @description Dead letters only: dead for this reason. */
-      reason?: components["schemas"]["DeadReason"] | string | null;
+      reason?: (string | null) & (components["schemas"]["DeadReason"] | unknown);
       /** @description From this sender. */
       sender?: string | null;
       /** @description For this target. To erase, a topic stands for its publications and their copies. */
@@ -1867,7 +1902,7 @@ export interface components {
        * @description Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default),
        *     `cancelled`, `expired` or `discarded`.
        */
-      status?: components["schemas"]["MessageStatus"] | string | null;
+      status?: (string | null) & (components["schemas"]["MessageStatus"] | unknown);
       /** @description Dead letters only: with exactly this `target_reason`; `none`: without one. */
       target_reason?: string | null;
       /** @description Of this tenant. */
@@ -1942,7 +1977,7 @@ export interface components {
     /** @description A job. */
     JobView: {
       /** @description What it does with each message. */
-      action: components["schemas"]["JobAction"] | string;
+      action: string & (components["schemas"]["JobAction"] | unknown);
       /**
        * Format: int64
        * @description Messages that it has dealt with.
@@ -1998,7 +2033,7 @@ export interface components {
        * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
        *     at that service have ended.
        */
-      status: components["schemas"]["JobStatus"] | string;
+      status: string & (components["schemas"]["JobStatus"] | unknown);
       /** @description Who stopped it. */
       stopped_by?: string | null;
       /** @description The service that gets the copies of a backfill. */
@@ -2047,7 +2082,7 @@ export interface components {
        */
       retry_at?: string | null;
       /** @description `delivered` after an ack, `retrying` or `dead_letter` after a nack, `delivering` after an extension. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /** @description The limit that keeps due messages of a service waiting. */
     LimitedBy: {
@@ -2059,7 +2094,7 @@ export interface components {
       /** @description The limit and what raises it, in one sentence. */
       explanation: string;
       /** @description Which limit it is. */
-      limit: components["schemas"]["DeliveryLimit"] | string;
+      limit: string & (components["schemas"]["DeliveryLimit"] | unknown);
     };
     /**
      * @description Whether an instance is under maintenance.
@@ -2202,6 +2237,8 @@ export interface components {
        * @description When it was accepted.
        */
       created_at: string;
+      /** @description True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is that of the first response. */
+      deleted?: boolean;
       /** @description Why it was not delivered. */
       error_message?: string | null;
       /**
@@ -2209,9 +2246,11 @@ export interface components {
        * @description Its id.
        */
       id: string;
+      /** @description True when an earlier request with the same key had sent it. */
+      replayed?: boolean;
       reply?: components["schemas"]["ReplyView"] | null;
       /** @description Its state. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /** @description A page of messages, newest first, without their attempts. */
     MessagePage: {
@@ -2285,7 +2324,7 @@ export interface components {
        *     `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
        *     them).
        */
-      held_back_by?: components["schemas"]["HeldBackBy"] | string | null;
+      held_back_by?: (string | null) & (components["schemas"]["HeldBackBy"] | unknown);
       /**
        * Format: uuid
        * @description Its id.
@@ -2322,7 +2361,7 @@ export interface components {
        */
       publication_id?: string | null;
       /** @description Why it is a dead letter. */
-      reason?: components["schemas"]["DeadReason"] | string | null;
+      reason?: (string | null) & (components["schemas"]["DeadReason"] | unknown);
       reply?: components["schemas"]["ReplyView"] | null;
       /**
        * Format: date-time
@@ -2339,7 +2378,7 @@ export interface components {
       /** @description Sending service. */
       sender_service: string;
       /** @description Its current state. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
       /** @description What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden. */
       target_reason?: string | null;
       /** @description Target service. */
@@ -2461,12 +2500,12 @@ export interface components {
       /** @description Base URL of its API. */
       rest_url: string;
       /** @description `voter` or `learner`. */
-      role: components["schemas"]["NodeRole"] | string;
+      role: string & (components["schemas"]["NodeRole"] | unknown);
       /**
        * @description Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or
        *     `require`; null if not reported yet.
        */
-      tls: components["schemas"]["Encryption"] | string | null;
+      tls: (string | null) & (components["schemas"]["Encryption"] | unknown);
       /** @description Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows all checks. */
       troubles: {
         [key: string]: components["schemas"]["Check"];
@@ -2486,6 +2525,8 @@ export interface components {
     OutboxStatus: "working" | "stopped" | "stuck" | "failing" | "shared" | "silent";
     /** @description What the relays of a service report about its table `hub_outgoing`. */
     OutboxView: {
+      /** @description Whether the status is that of a bridge to RabbitMQ, which reports like a relay. */
+      bridge: boolean;
       /** @description The status and what to do, in one sentence. */
       explanation: string;
       /**
@@ -2511,7 +2552,7 @@ export interface components {
        */
       since?: string | null;
       /** @description All but `working` and `stopped` need an operator. */
-      status: components["schemas"]["OutboxStatus"] | string;
+      status: string & (components["schemas"]["OutboxStatus"] | unknown);
     };
     /** @description The outcome, for a participant that asks for it. */
     OutcomeView: {
@@ -2531,9 +2572,9 @@ export interface components {
        */
       id: string;
       /** @description `committed` or `aborted`, which is final; null while there is no decision: wait, and ask again. */
-      outcome: components["schemas"]["TransactionOutcome"] | string | null;
+      outcome: (string | null) & (components["schemas"]["TransactionOutcome"] | unknown);
       /** @description Its current state. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
     };
     /**
      * @description What happens if a run is due while the last message is open.
@@ -2562,7 +2603,7 @@ export interface components {
       /** @description Why it refuses. `stale_epoch` refuses the call of a former leader. */
       reason?: string | null;
       /** @description What it has done. Without it, the status code alone counts. */
-      state?: components["schemas"]["ParticipantState"] | string | null;
+      state?: (string | null) & (components["schemas"]["ParticipantState"] | unknown);
     };
     /**
      * @description What the hub asks of a participant.
@@ -2591,7 +2632,7 @@ export interface components {
         [key: string]: unknown;
       };
       /** @description `prepare`, `commit` or `abort`. */
-      phase: components["schemas"]["ParticipantPhase"] | string;
+      phase: string & (components["schemas"]["ParticipantPhase"] | unknown);
       /**
        * Format: uuid
        * @description The transaction.
@@ -2680,7 +2721,7 @@ export interface components {
       /** @description Always true: if the transaction cannot commit, the answer is a problem. */
       prepared: boolean;
       /** @description Its current state. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
     };
     /** @description The one delivery that a half-open breaker lets through. */
     ProbeView: {
@@ -2703,7 +2744,7 @@ export interface components {
     /** @description A problem as it is written. */
     Problem: {
       /** @description Which bound of the target's backlog is reached: `count`, `bytes`, `age` or `scheduled`. */
-      bound?: components["schemas"]["BacklogBound"] | string | null;
+      bound?: (string | null) & (components["schemas"]["BacklogBound"] | unknown);
       /**
        * @description The stable code; `message-hub explain` shows the cause and the solution.
        * @example HUB-1003
@@ -2722,12 +2763,12 @@ export interface components {
       /** @description The messages of a batch whose outcome is unknown, in order; null for one that was refused. */
       message_ids?: (string | null)[] | null;
       /** @description The state of the message that did not allow the change. */
-      message_status?: components["schemas"]["MessageStatus"] | string | null;
+      message_status?: (string | null) & (components["schemas"]["MessageStatus"] | unknown);
       /**
        * @description `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`, once it is
        *     decided.
        */
-      outcome?: components["schemas"]["RequestOutcome"] | string | null;
+      outcome?: (string | null) & (components["schemas"]["RequestOutcome"] | unknown);
       /** @description False: the transaction should have been prepared or committed, but was rolled back. */
       prepared?: boolean | null;
       /** @description The result for each message of an atomic batch. */
@@ -2755,7 +2796,7 @@ export interface components {
        */
       transaction_id?: string | null;
       /** @description The current state of the transaction. */
-      transaction_status?: components["schemas"]["TransactionStatus"] | string | null;
+      transaction_status?: (string | null) & (components["schemas"]["TransactionStatus"] | unknown);
       /**
        * @description A URN that ends in the code.
        * @example urn:message-hub:problem:HUB-1003
@@ -2927,6 +2968,8 @@ export interface components {
      *     }
      */
     RelayReportInput: {
+      /** @description Whether it is a bridge to RabbitMQ. Its `table_id` then stands for its routes, and it has no rows. */
+      bridge?: boolean;
       /**
        * Format: int32
        * @description For how long its rounds have failed.
@@ -3034,7 +3077,7 @@ export interface components {
       /** @description The instance. */
       instance: string;
       /** @description `retry_after`: the instance asked for a pause. `hub_fault`: the node could not call it because of a fault of its own. */
-      reason: components["schemas"]["RestReason"] | string;
+      reason: string & (components["schemas"]["RestReason"] | unknown);
       /**
        * Format: date-time
        * @description Until when.
@@ -3135,7 +3178,7 @@ export interface components {
     /** @description An instance that may be called. */
     Route: {
       /** @description The result of the checks. */
-      health: components["schemas"]["HealthView"] | string;
+      health: string & (components["schemas"]["HealthView"] | unknown);
       /** @description The instance. */
       id: string;
       /** @description Its base URL. */
@@ -3168,7 +3211,7 @@ export interface components {
        */
       id: string;
       /** @description Whether to do the step, or to undo it. */
-      phase: components["schemas"]["SagaPhase"] | string;
+      phase: string & (components["schemas"]["SagaPhase"] | unknown);
       /** @description The replies to the actions that are done, by step. Null stands for one that is empty or longer than 4 KiB. */
       replies: {
         [key: string]: unknown;
@@ -3179,7 +3222,7 @@ export interface components {
     /** @description The content of the message that announces the end of a saga. */
     SagaEnd: {
       /** @description Why it has compensated; null if it is completed. */
-      cause: components["schemas"]["SagaCause"] | string | null;
+      cause: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /** @description `on_end.context`, or null. */
       context: unknown;
       /** @description The step whose action did not succeed; null if there is none. */
@@ -3196,7 +3239,7 @@ export interface components {
        */
       saga_id: string;
       /** @description `completed` or `compensated`. */
-      status: components["schemas"]["SagaStatus"] | string;
+      status: string & (components["schemas"]["SagaStatus"] | unknown);
     };
     /** @description The message that the sender service gets once the saga is completed or compensated. Its content is a `SagaEnd`. */
     SagaEndInput: {
@@ -3246,7 +3289,7 @@ export interface components {
     /** @description A saga in a list. */
     SagaItem: {
       /** @description Why it compensates, or has compensated. */
-      cause?: components["schemas"]["SagaCause"] | string | null;
+      cause?: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /**
        * Format: date-time
        * @description When it started.
@@ -3267,11 +3310,11 @@ export interface components {
       /** @description The subject of the token that started it. */
       owner: string;
       /** @description Its state. */
-      status: components["schemas"]["SagaStatus"] | string;
+      status: string & (components["schemas"]["SagaStatus"] | unknown);
       /** @description The step at which it is, or at which it ended. */
       step: string;
       /** @description Why it is stuck. */
-      stuck_reason?: components["schemas"]["SagaStuckReason"] | string | null;
+      stuck_reason?: (string | null) & (components["schemas"]["SagaStuckReason"] | unknown);
       /** @description The participant of that step. */
       target_service: string;
       /**
@@ -3327,9 +3370,9 @@ export interface components {
       /** @description Its place among all messages of the saga, from 1. */
       number: number;
       /** @description How it has ended. */
-      outcome?: components["schemas"]["SagaMessageOutcome"] | string | null;
+      outcome?: (string | null) & (components["schemas"]["SagaMessageOutcome"] | unknown);
       /** @description Whether it does the step, or undoes it. */
-      phase: components["schemas"]["SagaPhase"] | string;
+      phase: string & (components["schemas"]["SagaPhase"] | unknown);
       /** @description The response that has accepted or rejected it. */
       reply?: unknown;
       resolution?: components["schemas"]["SagaResolutionView"] | null;
@@ -3342,7 +3385,7 @@ export interface components {
        */
       id: string;
       /** @description Whether the message does the step, or undoes it. */
-      phase: components["schemas"]["SagaPhase"] | string;
+      phase: string & (components["schemas"]["SagaPhase"] | unknown);
       /** @description The name of the step. */
       step: string;
     };
@@ -3376,7 +3419,7 @@ export interface components {
       /** @description What the operator has done or found. */
       note: string;
       /** @description `done` or `failed`. */
-      outcome: components["schemas"]["SagaResolution"] | string;
+      outcome: string & (components["schemas"]["SagaResolution"] | unknown);
     };
     /**
      * @description What an operator has found, or done by hand.
@@ -3444,7 +3487,7 @@ export interface components {
       /** @description The response that has accepted or rejected its action. Null if there is none, or it is empty, longer than 4 KiB, or hidden. */
       reply: unknown;
       /** @description Its state. */
-      status: components["schemas"]["SagaStepStatus"] | string;
+      status: string & (components["schemas"]["SagaStepStatus"] | unknown);
       /** @description The participant. */
       target_service: string;
     };
@@ -3458,7 +3501,7 @@ export interface components {
       /** @description Whether an abort would change its course. */
       abortable: boolean;
       /** @description Why it compensates, or is about to. */
-      cause?: components["schemas"]["SagaCause"] | string | null;
+      cause?: (string | null) & (components["schemas"]["SagaCause"] | unknown);
       /**
        * Format: date-time
        * @description When it started.
@@ -3496,13 +3539,13 @@ export interface components {
       /** @description The subject of the token that started it. */
       owner: string;
       /** @description Its state. `completed` and `compensated` are final. */
-      status: components["schemas"]["SagaStatus"] | string;
+      status: string & (components["schemas"]["SagaStatus"] | unknown);
       /** @description The step at which it is, until it has ended. */
       step?: string | null;
       /** @description Its steps, in order. */
       steps: components["schemas"]["SagaStepView"][];
       /** @description Why it is stuck. */
-      stuck_reason?: components["schemas"]["SagaStuckReason"] | string | null;
+      stuck_reason?: (string | null) & (components["schemas"]["SagaStuckReason"] | unknown);
       waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
     /** @description A run that a caller has started. */
@@ -3614,12 +3657,12 @@ export interface components {
        */
       scheduled_at: string;
       /** @description The state of the message, which may lag. Absent if the store does not have it, or does not answer. */
-      status?: components["schemas"]["MessageStatus"] | string | null;
+      status?: (string | null) & (components["schemas"]["MessageStatus"] | unknown);
     };
     /** @description A run that was left out. */
     ScheduleSkipView: {
       /** @description Why it was left out. */
-      reason: components["schemas"]["SkipReason"] | string;
+      reason: string & (components["schemas"]["SkipReason"] | unknown);
       /**
        * Format: date-time
        * @description When it was due.
@@ -3629,7 +3672,7 @@ export interface components {
     /** @description A schedule. Its times have the offset of its time zone. */
     ScheduleView: {
       /** @description What happens to runs that are more than 60 seconds late. */
-      catch_up: components["schemas"]["CatchUpPolicy"] | string;
+      catch_up: string & (components["schemas"]["CatchUpPolicy"] | unknown);
       /** @description True if the token may not see what the message says: `content` is null, and `metadata` is left out. */
       contents_hidden?: boolean;
       /** @description Its cron expression. */
@@ -3654,7 +3697,7 @@ export interface components {
       /** @description The times of the next five runs, in RFC 3339; empty while it is disabled. */
       next_runs: string[];
       /** @description Whether a run is sent while an earlier one is open. */
-      overlap: components["schemas"]["OverlapPolicy"] | string;
+      overlap: string & (components["schemas"]["OverlapPolicy"] | unknown);
       /** @description The time zone of `cron`. */
       time_zone?: string | null;
       /** @description Where `cron` may not mean what it does in other programs. */
@@ -3698,7 +3741,7 @@ export interface components {
       /** @description The service. */
       service: string;
       /** @description Its health. */
-      status: components["schemas"]["ServiceStatus"] | string;
+      status: string & (components["schemas"]["ServiceStatus"] | unknown);
     };
     /**
      * @description How a service gets its messages, or that it is a topic.
@@ -3724,7 +3767,7 @@ export interface components {
       /** @description What they said about it (`Hub-Reason`), or the message that got the 410. */
       comment?: string | null;
       /** @description `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again. */
-      reason: components["schemas"]["PauseReason"] | string;
+      reason: string & (components["schemas"]["PauseReason"] | unknown);
       /**
        * Format: date-time
        * @description Since when.
@@ -3739,7 +3782,7 @@ export interface components {
        */
       backlog: number | null;
       /** @description The state of its circuit breaker; absent unless the hub pushes to it. */
-      breaker?: components["schemas"]["EffectiveState"] | string | null;
+      breaker?: (string | null) & (components["schemas"]["EffectiveState"] | unknown);
       /** @description Whether it has a health check. */
       checked: boolean;
       /**
@@ -3765,11 +3808,11 @@ export interface components {
       /** @description Whether its deliveries are paused. */
       paused: boolean;
       /** @description As for a flow, but with the messages of all senders. */
-      severity?: components["schemas"]["Severity"] | string | null;
+      severity?: (string | null) & (components["schemas"]["Severity"] | unknown);
       /** @description New messages a second, in up to 16 parts of the period; empty if there were none. */
       sparkline: number[];
       /** @description Its health; absent if it is not registered. */
-      status?: components["schemas"]["ServiceStatus"] | string | null;
+      status?: (string | null) & (components["schemas"]["ServiceStatus"] | unknown);
       /** @description The whole period. */
       traffic: components["schemas"]["TrafficStats"];
       /**
@@ -3833,7 +3876,7 @@ export interface components {
        */
       revision: number;
       /** @description Its health: that of its healthiest instances. */
-      status: components["schemas"]["ServiceStatus"] | string;
+      status: string & (components["schemas"]["ServiceStatus"] | unknown);
       /** @description Tags for filters. */
       tags: string[];
       /** @description How it takes part in transactions. */
@@ -3897,7 +3940,7 @@ export interface components {
        */
       id: string;
       /** @description Its current state. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /** @description A participant that did not follow the decision. */
     SplitView: {
@@ -3911,7 +3954,7 @@ export interface components {
       /** @description The service. */
       service: string;
       /** @description `heuristic`: it had decided otherwise on its own. `stuck`: its answers make no sense. */
-      state: components["schemas"]["BranchState"] | string;
+      state: string & (components["schemas"]["BranchState"] | unknown);
     };
     /**
      * @description A vote for or against opening the breaker.
@@ -3925,6 +3968,94 @@ export interface components {
        * @description When the backup was taken.
        */
       backup_at: string;
+    };
+    /** @description The fields of `JobPreview` or `JobView`. The HTTP status says which. */
+    StartJobResult: {
+      /** @description What it does with each message. */
+      action?: string & (components["schemas"]["JobAction"] | unknown);
+      /**
+       * Format: date-time
+       * @description Pass this as `died_before` or `created_before`, so that the job takes nothing that came after this preview.
+       */
+      cutoff?: string;
+      /**
+       * Format: int64
+       * @description Messages that it has dealt with.
+       */
+      done?: number;
+      /**
+       * Format: date-time
+       * @description When it ended.
+       */
+      ended_at?: string | null;
+      /** @description Messages that meet the filter, but that the job leaves alone. They are not part of `matched`. */
+      excluded?: components["schemas"]["JobExclusion"][];
+      /**
+       * Format: int64
+       * @description Messages that the store refused for good, or that retention deleted before a backfill got to them.
+       */
+      failed?: number;
+      /** @description Which messages it takes. */
+      filter?: components["schemas"]["JobFilter"];
+      /**
+       * Format: date-time
+       * @description Set if the filter of a resend reaches further back than the history. Messages that ended before this time are deleted.
+       */
+      history_since?: string | null;
+      /**
+       * Format: int64
+       * @description Its number.
+       */
+      id?: number;
+      /**
+       * Format: int64
+       * @description How many messages there were when it began; null until they are counted.
+       */
+      matched: number | null;
+      /** @description Whether there may be more than were counted. */
+      more?: boolean;
+      /** @description The newest of them, at most ten. */
+      newest?: components["schemas"]["MessageView"][];
+      /**
+       * Format: int32
+       * @description Maximum rate.
+       */
+      rate_per_second?: number;
+      /** @description Why. */
+      reason?: string | null;
+      /**
+       * Format: int64
+       * @description Messages that it has not gone through; null until they are counted.
+       */
+      remaining?: number | null;
+      /**
+       * Format: int64
+       * @description How many sagas an erasure takes besides, each with all its messages.
+       */
+      sagas?: number | null;
+      /**
+       * Format: int64
+       * @description Messages that had changed or expired when their turn came. For an erasure, also those that have not ended.
+       */
+      skipped?: number;
+      /**
+       * Format: date-time
+       * @description When it began. It skips messages that died later.
+       */
+      started_at?: string;
+      /** @description Who began it. */
+      started_by?: string;
+      /**
+       * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
+       *     at that service have ended.
+       */
+      status?: string & (components["schemas"]["JobStatus"] | unknown);
+      /** @description Who stopped it. */
+      stopped_by?: string | null;
+      /** @description The service that gets the copies of a backfill. */
+      subscriber?: string | null;
+      /** @description The service that it waits for. */
+      waiting_for?: string | null;
     };
     /**
      * @description The state of a breaker.
@@ -4005,7 +4136,7 @@ export interface components {
       /** @description The reason, if this step was the decision. */
       reason?: string | null;
       /** @description The state after this step. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
     };
     /** @description The built-in message store of one node. */
     StoreView: {
@@ -4101,7 +4232,7 @@ export interface components {
       /** @description The test message. */
       message_id: string;
       /** @description Its state when the wait ended. */
-      status: components["schemas"]["MessageStatus"] | string;
+      status: string & (components["schemas"]["MessageStatus"] | unknown);
     };
     /** @description A message, a saga or a transaction. The field that `kind` names has it, and a copy is in `message`. */
     TimelineEntry: {
@@ -4111,7 +4242,7 @@ export interface components {
        */
       at: string;
       /** @description What it is. */
-      kind: components["schemas"]["TimelineKind"] | string;
+      kind: string & (components["schemas"]["TimelineKind"] | unknown);
       message?: components["schemas"]["MessageView"] | null;
       saga?: components["schemas"]["SagaItem"] | null;
       transaction?: components["schemas"]["TransactionItem"] | null;
@@ -4251,13 +4382,13 @@ export interface components {
       /** @description How many messages belong to it. */
       messages: number;
       /** @description `committed` or `aborted`, which is final; null while there is no decision. */
-      outcome: components["schemas"]["TransactionOutcome"] | string | null;
+      outcome: (string | null) & (components["schemas"]["TransactionOutcome"] | unknown);
       /** @description The caller that began it: a token's subject. */
       owner: string;
       /** @description The services that take part, in the order in which they joined. */
       participants: string[];
       /** @description Its current state. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
       /** @description The branches that did not follow the decision: settle each by hand, then resolve it. */
       stuck: string[];
     };
@@ -4315,13 +4446,13 @@ export interface components {
         [key: string]: unknown;
       } | null;
       /** @description `committed` or `aborted`, which is final; null while there is no decision. */
-      outcome: components["schemas"]["TransactionOutcome"] | string | null;
+      outcome: (string | null) & (components["schemas"]["TransactionOutcome"] | unknown);
       /** @description The caller that began it: a token's subject. */
       owner: string;
       /** @description The participants, in the order in which they joined. */
       participants: components["schemas"]["BranchView"][];
       /** @description Its current state. */
-      status: components["schemas"]["TransactionStatus"] | string;
+      status: string & (components["schemas"]["TransactionStatus"] | unknown);
       /** @description The history, oldest first. */
       timeline: components["schemas"]["StepView"][];
       /**
@@ -4368,7 +4499,7 @@ export interface components {
     /** @description A leadership that was handed over. */
     TransferView: {
       /** @description The group. */
-      group: components["schemas"]["Group"] | string;
+      group: string & (components["schemas"]["Group"] | unknown);
       /**
        * Format: int64
        * @description Its new leader.
@@ -4403,7 +4534,7 @@ export interface components {
        */
       at: string;
       /** @description Why the node votes for opening. */
-      cause?: components["schemas"]["CauseView"] | string | null;
+      cause?: (string | null) & (components["schemas"]["CauseView"] | unknown);
       /** @description The calls behind the vote. */
       counts: components["schemas"]["CountsView"];
       /**
@@ -4417,7 +4548,7 @@ export interface components {
        */
       since?: string | null;
       /** @description A vote for or against opening the breaker. */
-      stand: components["schemas"]["StandView"] | string;
+      stand: string & (components["schemas"]["StandView"] | unknown);
     };
     /**
      * @description What a message or a saga waits for.
@@ -4479,7 +4610,7 @@ export interface components {
        *     `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
        *     For a participant also `transactions_resume`.
        */
-      reason: components["schemas"]["WaitReason"] | string;
+      reason: string & (components["schemas"]["WaitReason"] | unknown);
       /**
        * Format: date-time
        * @description When the wait ends by itself; absent if something has to happen first.
@@ -4525,9 +4656,9 @@ export interface components {
        */
       since?: string | null;
       /** @description Whether the node's window is known. */
-      status: components["schemas"]["WindowStatus"] | string;
+      status: string & (components["schemas"]["WindowStatus"] | unknown);
       /** @description Why the node calls the target unhealthy; absent if it does not. */
-      unhealthy?: components["schemas"]["CauseView"] | string | null;
+      unhealthy?: (string | null) & (components["schemas"]["CauseView"] | unknown);
     };
   };
   responses: never;

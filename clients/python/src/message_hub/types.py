@@ -644,6 +644,7 @@ class OutboxView(TypedDict):
     What the relays of a service report about its table `hub_outgoing`.
     """
 
+    bridge: bool
     explanation: str
     oldest_seconds: int
     refused_rows: int
@@ -737,6 +738,7 @@ class RelayReportInput(TypedDict):
     The state of one relay. It holds nothing of what the rows say.
     """
 
+    bridge: NotRequired[bool]
     failing_seconds: int
     oldest_seconds: int
     refused_rows: int
@@ -1475,6 +1477,23 @@ class BatchInput(TypedDict):
     messages: list[MessageInput]
 
 
+class BeginTransactionResult(TypedDict):
+    """
+    The fields of `DecidedView` or `BegunView`. The HTTP status says which.
+    """
+
+    epoch: NotRequired[int]
+    expires_at: NotRequired[str | None]
+    id: str
+    message_lost: NotRequired[bool]
+    messages: NotRequired[list[str]]
+    not_followed: NotRequired[list[SplitView]]
+    outcome: NotRequired[TransactionOutcome | str]
+    phase2: NotRequired[Phase2 | str]
+    status: TransactionStatus | str
+    version: NotRequired[int]
+
+
 class BegunView(TypedDict):
     """
     A transaction that was begun.
@@ -1909,8 +1928,10 @@ class MessageOutcomeView(TypedDict):
     """
 
     created_at: str
+    deleted: NotRequired[bool]
     error_message: NotRequired[str | None]
     id: str
+    replayed: NotRequired[bool]
     reply: NotRequired[ReplyView | None]
     status: MessageStatus | str
 
@@ -2606,6 +2627,36 @@ class ServicePage(TypedDict):
     default_max_concurrency: NotRequired[int]
     items: list[ServiceView]
     next_cursor: str | None
+
+
+class StartJobResult(TypedDict):
+    """
+    The fields of `JobPreview` or `JobView`. The HTTP status says which.
+    """
+
+    action: NotRequired[JobAction | str]
+    cutoff: NotRequired[str]
+    done: NotRequired[int]
+    ended_at: NotRequired[str | None]
+    excluded: NotRequired[list[JobExclusion]]
+    failed: NotRequired[int]
+    filter: NotRequired[JobFilter]
+    history_since: NotRequired[str | None]
+    id: NotRequired[int]
+    matched: int | None
+    more: NotRequired[bool]
+    newest: NotRequired[list[MessageView]]
+    rate_per_second: NotRequired[int]
+    reason: NotRequired[str | None]
+    remaining: NotRequired[int | None]
+    sagas: NotRequired[int | None]
+    skipped: NotRequired[int]
+    started_at: NotRequired[str]
+    started_by: NotRequired[str]
+    status: NotRequired[JobStatus | str]
+    stopped_by: NotRequired[str | None]
+    subscriber: NotRequired[str | None]
+    waiting_for: NotRequired[str | None]
 
 
 class TimelineEntry(TypedDict):
