@@ -75,6 +75,7 @@ pub struct FairQueue {
     scheduled_fraction: f64,
     /// How many measurements have found a change since the last sample.
     changes_since_sample: u32,
+    was_found_empty: bool,
 }
 
 impl FairQueue {
@@ -175,6 +176,12 @@ impl FairQueue {
 
     /// Takes the place of [`Self::record`] if the stored queue is nearly empty. Returns whether anything is left to remember.
     pub fn record_empty(&mut self) -> bool {
+        // The first batch of a flood may still have been on its way to the store.
+        if self.backlog.is_none() && self.arrivals > 0 && !self.was_found_empty {
+            self.was_found_empty = true;
+            return true;
+        }
+
         *self = Self { recently_scheduled: self.recently_scheduled, ..Self::default() };
         self.recently_scheduled.count > 0
     }

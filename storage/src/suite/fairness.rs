@@ -15,7 +15,10 @@ pub(super) async fn many_do_not_hold_up_few(harness: &Harness) -> CaseResult {
     if harness.has_broker {
         return Ok(());
     }
-    for number in 0..MAX_BACKLOG {
+    // The store keeps no record of a very short queue.
+    let batch = (0..10).map(|number| harness.message(number, "busy", "target")).collect::<Result<_, _>>()?;
+    harness.accept_all(batch, AcceptMode::Each).await?;
+    for number in 10..MAX_BACKLOG {
         harness.accept(harness.message(number, "busy", "target")?).await?;
         harness.advance(Duration::from_millis(10)).await?;
     }

@@ -15,9 +15,13 @@ use secrecy::SecretString;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, raw_sql};
 
-/// Statements that may scan a whole index: one needs all rows, the other only the first.
-const ALLOWED_FULL_SCANS: [(&str, &str); 3] =
-    [("pending publishes", "deliveries_publish"), ("next end", "deliveries_end"), ("next end", "held_end")];
+/// Statements that may scan a whole index: they need all its rows, or only the first. `deliveries_lease` has no waiting rows.
+const ALLOWED_FULL_SCANS: [(&str, &str); 4] = [
+    ("subtract unscheduled", "deliveries_lease"),
+    ("pending publishes", "deliveries_publish"),
+    ("next end", "deliveries_end"),
+    ("next end", "held_end"),
+];
 
 /// Rows that are all claimed, so that none waits, with statistics of that moment.
 const ALL_CLAIMED: &str = "INSERT INTO deliveries (id, target, priority, status, created_at, due, ends_at, owner, claimed_at, \
