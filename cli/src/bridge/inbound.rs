@@ -292,7 +292,7 @@ impl Inbound<'_> {
                 Ok(results) => {
                     return results?.into_iter().collect::<Result<_, _>>().map_err(RouteError::ErrorQueue);
                 }
-                Err(_) => self.supervisor.record_failure(RouteError::Unconfirmed),
+                Err(_) => self.supervisor.record_failure(&RouteError::Unconfirmed),
             }
         }
     }

@@ -139,12 +139,12 @@ impl Outbound<'_> {
     async fn keep_leases(&self, messages: &[ReceivedMessage<'_>]) -> Infallible {
         loop {
             sleep(EXTEND_INTERVAL).await;
-            self.supervisor.record_failure(RouteError::Unconfirmed);
+            self.supervisor.record_failure(&RouteError::Unconfirmed);
 
             for message in messages {
                 let extend = ExtendInput { attempt: message.attempt, seconds: LEASE_SECONDS };
                 if let Err(error) = self.change_lease(message, "extend", json!(extend)).await {
-                    self.supervisor.record_failure(error);
+                    self.supervisor.record_failure(&error);
                     break;
                 }
             }

@@ -1,6 +1,7 @@
 //! Keeps a route running: reconnects it, waits after its failures, and ends it.
 
 use std::cell::Cell;
+use std::error::Error as _;
 use std::time::Duration;
 
 use hub_core::id::ServiceName;
@@ -95,7 +96,7 @@ impl Supervisor<'_> {
             _ => DEFAULT_BACKOFF,
         };
 
-        self.record_failure(error);
+        self.record_failure(&error);
         self.sleep(backoff).await
     }
 
@@ -103,12 +104,10 @@ impl Supervisor<'_> {
         self.bridge.stop.run_until_cancelled(sleep(time)).await.ok_or(RouteError::Stopped)
     }
 
-    pub(super) fn record_failure(&self, error: RouteError) {
-        self.monitor.health.record_failure(&format!(
-            "{}: retrying: {:#}",
-            self.monitor.name,
-            anyhow::Error::new(error)
-        ));
+    pub(super) fn record_failure(&self, error: &RouteError) {
+        // The AMQP library's errors already quote their own sources.
+        let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
+        self.monitor.health.record_failure(&format!("{}: retrying: {error}{cause}", self.monitor.name));
     }
 
     pub(super) fn record_success(&self) {

@@ -52,7 +52,7 @@ async fn readiness(State(probes): State<Arc<Probes>>) -> (StatusCode, &'static s
     if probes.parts.iter().all(|part| part.is_ready()) {
         (StatusCode::OK, "ok")
     } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "the last round has not succeeded: see the log")
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready: see the log")
     }
 }
 
