@@ -35,7 +35,7 @@ func (f fields) check() error {
 		}
 	}
 
-	for _, field := range []string{"message_type", "ordering_key"} {
+	for _, field := range []string{"message_type", "ordering_key", "tenant"} {
 		if text, _ := f[field].(string); strings.ContainsFunc(text, unicode.IsControl) {
 			return fmt.Errorf("%s must have no control characters", field)
 		}
@@ -46,6 +46,7 @@ func (f fields) check() error {
 		f.checkText("message_type", 100),
 		f.checkText("idempotency_key", 255),
 		f.checkText("ordering_key", 128),
+		f.checkText("tenant", 128),
 		f.checkRange("priority", 0, 9),
 		f.checkRange("max_retries", 0, 100),
 		f.checkRange("delay_seconds", 0, 31_536_000),
@@ -65,6 +66,11 @@ func checkName(field, name string) error {
 func (f fields) checkText(field string, most int) error {
 	if f[field] == nil {
 		return nil
+	}
+
+	// JSON has one replacement for all invalid bytes, so different keys would become the same.
+	if text, _ := f[field].(string); !utf8.ValidString(text) {
+		return fmt.Errorf("%s must be UTF-8: encode bytes as hex", field)
 	}
 
 	// A type such as a UUID is a string only in JSON.

@@ -52,6 +52,7 @@ func (e cloudEvent) envelope() (Envelope, error) {
 		Target:        values["target"],
 		Attempt:       attempt,
 		OrderingKey:   values["orderingkey"],
+		Tenant:        values["tenant"],
 		Topic:         values["topic"],
 		PublicationID: values["publicationid"],
 	}

@@ -5,13 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 )
 
 const (
-	maxConcurrency = 1000 // as many ids as one batch of acks takes
-	maxLease       = 5 * time.Minute
+	maxConcurrency   = 1000 // as many ids as one batch of acks takes
+	maxLease         = 5 * time.Minute
+	slowHandlerAfter = 5 * time.Minute
 	// The time for the last acks and nacks, and for cancelled handlers to clean up.
 	reportTime = 5 * time.Second
 )
@@ -151,14 +153,24 @@ func (c *consumer) track(message rawMessage) (held *lease, isNew bool) {
 	}
 
 	held.attempt.Store(int64(message.Attempt))
+	held.loss.set(false)
 	return held, !isRunning
 }
 
 func (c *consumer) work(ctx, reportCtx context.Context, lease *lease, message rawMessage) {
+	// A handler that ignores its timeout keeps its slot, so the warnings outlast its context.
+	warnCtx, stopWarning := context.WithCancel(reportCtx)
+	go warnWhileRunning(warnCtx, message.ID)
+
 	ctx, cancel := context.WithCancelCause(ctx)
-	go func() { cancel(lease.keep(ctx, c.client, c.config.Lease)) }()
-	result, returned := c.receiver.run(ctx, message)
+	lease.loss.cancel = cancel
+	go lease.keep(ctx, c.client, c.config.Lease)
+	result, returned := c.receiver.run(ctx, message, lease)
 	cancel(nil)
+	go func() {
+		<-returned
+		stopWarning()
+	}()
 
 	c.mu.Lock()
 	delete(c.running, message.ID)
@@ -177,4 +189,11 @@ func (c *consumer) work(ctx, reportCtx context.Context, lease *lease, message ra
 	}
 	c.reporter.report(reportCtx, lease, result)
 	awaitHandler()
+}
+
+func warnWhileRunning(ctx context.Context, messageID string) {
+	started := time.Now()
+	for after := slowHandlerAfter; sleep(ctx, after-time.Since(started)); after *= 2 {
+		slog.WarnContext(ctx, "the handler still runs", "message_id", messageID, "after", after)
+	}
 }

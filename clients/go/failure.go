@@ -25,6 +25,17 @@ func Retry(reason string) error {
 
 // RetryAfter is like [Retry], with a delay of up to twelve hours. With push, the whole instance pauses.
 func RetryAfter(delay time.Duration, reason string) error {
+	return delayed(delay, reason)
+}
+
+// RetryOnlyThisAfter is like [RetryAfter], but other messages go on, as they always do with pull.
+func RetryOnlyThisAfter(delay time.Duration, reason string) error {
+	failed := delayed(delay, reason)
+	failed.onlyThis = true
+	return failed
+}
+
+func delayed(delay time.Duration, reason string) *failure {
 	rounded := seconds(min(max(delay, 0), maxRetryDelay))
 	return &failure{kind: kindRetry, reason: reason, delaySeconds: &rounded}
 }
@@ -42,6 +53,7 @@ type failure struct {
 	kind         failureKind
 	reason       string
 	delaySeconds *int   // nil leaves the delay to the service's backoff
+	onlyThis     bool   // the instance takes other messages during the delay
 	unreadable   string // "type" or "content", if this release cannot read that
 }
 

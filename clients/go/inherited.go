@@ -12,6 +12,7 @@ type inherited struct {
 	traceparent   string
 	tracestate    string
 	correlationID string
+	tenant        string // in the body, but the hub ignores it when it compares a repeat
 }
 
 type inheritedKey struct{}

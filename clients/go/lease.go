@@ -8,31 +8,27 @@ import (
 	"time"
 )
 
-const (
-	// After an outage, the hub waits only ten seconds for an extension or an ack.
-	leaseRetryPause  = time.Second
-	slowHandlerAfter = 5 * time.Minute
-)
+// After an outage, the hub waits only ten seconds for an extension or an ack.
+const leaseRetryPause = time.Second
 
 type lease struct {
 	messageID string
 	attempt   atomic.Int64 // rises if the consumer receives the message again while its handler runs
+	loss      leaseLoss
 }
 
 func (l *lease) path(action string) string {
 	return "/messages/" + l.messageID + "/" + action
 }
 
-// keep extends the lease until ctx ends, or returns ErrLeaseLost.
-func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration) error {
+// keep extends the lease until ctx ends. After a loss, it waits for the message to come back to this consumer.
+func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration) {
 	interval := duration / 3
-	started, warnAfter := time.Now(), slowHandlerAfter
 	var refusedAttempt int64
 
 	for pause := interval; sleep(ctx, pause); {
-		if time.Since(started) > warnAfter {
-			slog.WarnContext(ctx, "the handler still runs", "message_id", l.messageID, "after", warnAfter)
-			warnAfter *= 2
+		if l.loss.isLost() {
+			continue
 		}
 
 		attempt := l.attempt.Load()
@@ -51,12 +47,13 @@ func (l *lease) keep(ctx context.Context, client *Client, duration time.Duration
 		if isTakenOrEnded(problemIn(err)) {
 			// Only the second refusal counts: the new lease may be on its way to this consumer.
 			if refusedAttempt == l.attempt.Load() {
-				return ErrLeaseLost
+				l.loss.set(true)
+				refusedAttempt = 0
+			} else {
+				refusedAttempt = attempt
 			}
-			refusedAttempt = attempt
 		}
 	}
-	return nil
 }
 
 // isTakenOrEnded is false for a message that waits for its next attempt, because a late ack still delivers that.

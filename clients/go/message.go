@@ -27,6 +27,7 @@ type Envelope struct {
 
 	// These are empty unless they apply.
 	OrderingKey   string       `json:"ordering_key"`
+	Tenant        string       `json:"tenant"`
 	Topic         string       `json:"topic"`
 	PublicationID string       `json:"publication_id"`
 	Traceparent   string       `json:"traceparent"`
@@ -52,5 +53,5 @@ type ScheduleRun struct {
 // passOn returns a context whose sends inherit from the message.
 func (e Envelope) passOn(ctx context.Context) context.Context {
 	correlationID, _ := e.Metadata["correlation_id"].(string)
-	return context.WithValue(ctx, inheritedKey{}, inherited{e.Traceparent, e.Tracestate, correlationID})
+	return context.WithValue(ctx, inheritedKey{}, inherited{e.Traceparent, e.Tracestate, correlationID, e.Tenant})
 }

@@ -1,6 +1,9 @@
 package messagehub
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // An Option sets an optional field of a message.
 type Option struct {
@@ -13,6 +16,15 @@ func WithIdempotencyKey(key string) Option { return Option{"idempotency_key", ke
 
 // WithOrderingKey delivers the messages with the same target and key one at a time, in order.
 func WithOrderingKey(key string) Option { return Option{"ordering_key", key} }
+
+// WithTenant names the customer for whom a message is sent, so that their flood delays only them. Without it, or
+// with "", a handler's send has the tenant of the handled message.
+func WithTenant(tenant string) Option {
+	if tenant == "" {
+		return Option{}
+	}
+	return Option{"tenant", tenant}
+}
 
 // WithMetadata sets the message's metadata, such as its "correlation_id".
 func WithMetadata(metadata map[string]any) Option { return Option{"metadata", metadata} }
@@ -52,11 +64,16 @@ func fieldsOf(options []Option) fields {
 }
 
 // newMessage takes "target_service" or "topic" as the kind of the recipient.
-func newMessage(kind, recipient, messageType string, content any, options []Option) fields {
+func newMessage(ctx context.Context, kind, recipient, messageType string, content any, options []Option) fields {
 	message := fieldsOf(options)
 	message[kind] = recipient
 	message["message_type"] = messageType
 	message["content"] = content
+
+	// A hub before 0.5 refuses the field, even as null.
+	if tenant := inheritedFrom(ctx).tenant; tenant != "" && message["tenant"] == nil {
+		message["tenant"] = tenant
+	}
 	return message
 }
 

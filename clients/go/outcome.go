@@ -46,9 +46,14 @@ func encodeReply(reply any) ([]byte, error) {
 	return encoded, nil
 }
 
-// checkDone refuses an iterator or a channel as a reply, because its work may never run.
+// checkDone refuses an iterator or a channel as a reply, because its work may never run. An error in
+// the place of the reply counts as that error.
 func checkDone(reply any) error {
-	if kind := reflect.ValueOf(reply).Kind(); kind == reflect.Func || kind == reflect.Chan {
+	value := reflect.ValueOf(reply)
+	if err, ok := reply.(error); ok && !(value.Kind() == reflect.Pointer && value.IsNil()) {
+		return err
+	}
+	if kind := value.Kind(); kind == reflect.Func || kind == reflect.Chan {
 		return fmt.Errorf("the reply is a %T: return its values", reply)
 	}
 	return nil

@@ -20,12 +20,12 @@ func Outgoing(tx *sql.Tx) Outbox {
 
 // Send adds a message to a service.
 func (o Outbox) Send(ctx context.Context, target, messageType string, content any, options ...Option) error {
-	return o.insert(ctx, newMessage("target_service", target, messageType, content, options))
+	return o.insert(ctx, newMessage(ctx, "target_service", target, messageType, content, options))
 }
 
 // Publish adds a message to a topic.
 func (o Outbox) Publish(ctx context.Context, topic, messageType string, content any, options ...Option) error {
-	return o.insert(ctx, newMessage("topic", topic, messageType, content, options))
+	return o.insert(ctx, newMessage(ctx, "topic", topic, messageType, content, options))
 }
 
 func (o Outbox) insert(ctx context.Context, message fields) error {

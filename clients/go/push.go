@@ -26,7 +26,7 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		slog.WarnContext(ctx, "refused a call", "error", err)
 		err = writeReason(w, refusalStatus(err), err.Error())
 	} else {
-		result, _ := r.run(ctx, message)
+		result, _ := r.run(ctx, message, nil)
 		err = writeOutcome(w, result)
 	}
 
@@ -101,11 +101,14 @@ func writeOutcome(w http.ResponseWriter, result outcome) (err error) {
 func writeFailure(w http.ResponseWriter, failed *failure) error {
 	maps.Copy(w.Header(), failed.header())
 
-	// Unlike a 5xx, neither 409 nor 429 counts against the circuit breaker.
+	// Unlike a 5xx, none of 409, 423 and 429 counts against the circuit breaker.
 	status := http.StatusInternalServerError
 	switch {
 	case failed.delaySeconds != nil && *failed.delaySeconds > 0:
 		status = http.StatusTooManyRequests
+		if failed.onlyThis {
+			status = http.StatusLocked
+		}
 		w.Header().Set("Retry-After", strconv.Itoa(*failed.delaySeconds))
 	case failed.kind == kindRetry:
 		status = http.StatusConflict

@@ -59,6 +59,7 @@ func TestTheErrorOfAHandlerDecidesTheResponse(t *testing.T) {
 		"rejection and error": {errors.Join(Reject("no"), errors.New("broken")), 500, ""},
 		"short delay":         {RetryAfter(time.Millisecond, "later"), 429, "1"},
 		"long delay":          {RetryAfter(100*time.Hour, "later"), 429, "43200"},
+		"only this":           {RetryOnlyThisAfter(time.Minute, "later"), 423, "60"},
 		"past delay":          {RetryAfter(-time.Hour, "later"), 409, ""},
 	} {
 		receiver := newReceiver(t, func(context.Context, Message[any]) error { return test.err })
@@ -67,6 +68,15 @@ func TestTheErrorOfAHandlerDecidesTheResponse(t *testing.T) {
 
 		wantEqual(t, name, response.Code, test.status)
 		wantEqual(t, name, response.Header().Get("Retry-After"), test.retryAfter)
+	}
+}
+
+func TestAnErrorInThePlaceOfTheReplyIsNoSuccess(t *testing.T) {
+	for status, reply := range map[int]any{422: Reject("no"), 500: context.DeadlineExceeded, 204: (*Problem)(nil)} {
+		receiver := newReceiver(t, succeed)
+		HandleRequest(receiver, "ask", func(context.Context, Message[any]) (any, error) { return reply, nil })
+
+		wantEqual(t, "status", push(t.Context(), receiver, `"message_type": "ask", "content": null`).Code, status)
 	}
 }
 

@@ -31,7 +31,7 @@ func (e *ReplyError) Unwrap() error { return e.Err }
 //
 // It fails like [Client.Send] until the hub has responded, and from then on with a [*ReplyError].
 func (c *Client) Request(ctx context.Context, target, messageType string, content, reply any, options ...Option) error {
-	call, err := c.newSend(newMessage("target_service", target, messageType, content, options))
+	call, err := c.newSend(newMessage(ctx, "target_service", target, messageType, content, options))
 	if err != nil {
 		return notAccepted(err)
 	}

@@ -16,8 +16,8 @@ var (
 )
 
 // run handles a message unless it is a repeat. It does not wait for a handler that outlasts its context: the
-// channel is closed once that has returned.
-func (r *Receiver) run(ctx context.Context, message rawMessage) (outcome, <-chan struct{}) {
+// channel is closed once that has returned. A pushed message has no lease.
+func (r *Receiver) run(ctx context.Context, message rawMessage, held *lease) (outcome, <-chan struct{}) {
 	returned := make(chan struct{})
 	if earlier, isRepeat := r.inbox.begin(message.ID); isRepeat {
 		close(returned)
@@ -27,10 +27,15 @@ func (r *Receiver) run(ctx context.Context, message rawMessage) (outcome, <-chan
 	ctx, cancel := r.handlerContext(message.passOn(ctx))
 	defer cancel()
 
+	handlerCtx := ctx
+	if held != nil {
+		handlerCtx = leasedContext{ctx, &held.loss}
+	}
+
 	var handled outcome
 	go func() {
 		defer close(returned)
-		guard(ctx, r.find(message.Type), message, &handled)
+		guard(handlerCtx, r.find(message.Type), message, &handled)
 	}()
 
 	select {

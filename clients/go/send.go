@@ -11,12 +11,12 @@ import (
 //
 // An error matches [ErrNotAccepted], or is an [*UnknownOutcomeError].
 func (c *Client) Send(ctx context.Context, target, messageType string, content any, options ...Option) (string, error) {
-	return c.send(ctx, newMessage("target_service", target, messageType, content, options))
+	return c.send(ctx, newMessage(ctx, "target_service", target, messageType, content, options))
 }
 
 // Publish is like [Client.Send], for all subscribers of a topic.
 func (c *Client) Publish(ctx context.Context, topic, messageType string, content any, options ...Option) (string, error) {
-	return c.send(ctx, newMessage("topic", topic, messageType, content, options))
+	return c.send(ctx, newMessage(ctx, "topic", topic, messageType, content, options))
 }
 
 func (c *Client) send(ctx context.Context, message fields) (string, error) {

@@ -1,6 +1,7 @@
 """The code of docs/go.md, and what the shared suite does not ask of the Go module."""
 
 import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -89,7 +90,7 @@ def test_a_failed_transaction_does_not_count_as_handled(server, db, postgres_env
 
 @only_postgres
 @pytest.mark.parametrize("variant", ["go:push", "go:pull"])
-def test_the_sends_of_a_handler_inherit_its_trace_and_correlation_id(server, variant, postgres_env, tmp_path):
+def test_sends_inherit_the_trace_correlation_id_and_tenant(server, variant, postgres_env, tmp_path):
     sink = pull_service(server)
     topic = f"{sink.service}.events"
     sink.create_topic(topic)
@@ -108,6 +109,7 @@ def test_the_sends_of_a_handler_inherit_its_trace_and_correlation_id(server, var
             "message_type": "forward",
             "content": topic,
             "metadata": metadata,
+            "tenant": "Zoë",
         }
         http.post(f"{server.url}/api/v1/messages", json=body, headers=headers).raise_for_status()
         forwarded = until(receive) + until(receive)
@@ -115,4 +117,26 @@ def test_the_sends_of_a_handler_inherit_its_trace_and_correlation_id(server, var
     assert {message["message_type"] for message in forwarded} == {"direct", "outgoing"}
     for message in forwarded:
         assert message["metadata"] == metadata
+        assert message["tenant"] == "Zoë"
         assert TRACE_ID in message["traceparent"]
+
+
+@pytest.mark.parametrize("replayed", [False, True])
+def test_a_job_that_cannot_notice_the_loss_of_its_last_lease_is_delivered(server, hub, tmp_path, replayed):
+    with service(server, "go:pull", tmp_path, lease=6) as consumer:
+        sent = hub.send(consumer.name, "detached-job", "done", max_retries=0)
+        path = f"/messages/{sent}"
+        consumer.expect("started done")
+        consumer.send_signal(signal.SIGSTOP)
+        try:
+            assert ended(hub, sent)["status"] == "dead_letter"
+        finally:
+            consumer.send_signal(signal.SIGCONT)
+        until(lambda: consumer.output().count("HUB-1203") >= 2)
+
+        if replayed:
+            hub.call("POST", f"/dead-letters/{sent}/replay")
+            assert hub.call("GET", f"{path}?wait=8")["status"] == "delivering"
+        (tmp_path / "done").touch()
+        until(lambda: hub.call("GET", path)["status"] == "delivered")
+        assert consumer.output().count("started") == 1

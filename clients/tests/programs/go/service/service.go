@@ -30,6 +30,10 @@ func addHandlers(receiver *messagehub.Receiver) {
 	messagehub.HandleRequest(receiver, "echo", echo)
 	messagehub.HandleRequest(receiver, "fail-once", failOnce)
 	messagehub.Handle(receiver, "job", job)
+	messagehub.Handle(receiver, "detached-job", func(ctx context.Context, message messagehub.Message[string]) error {
+		return job(context.WithoutCancel(ctx), message)
+	})
+	messagehub.Handle(receiver, "postpone", postpone)
 }
 
 // A description adds the names that Python has for two fields.
@@ -60,6 +64,13 @@ func failOnce(_ context.Context, message messagehub.Message[string]) (int, error
 		return 0, messagehub.RetryAfter(time.Second, "not yet")
 	}
 	panic("password")
+}
+
+func postpone(_ context.Context, message messagehub.Message[bool]) error {
+	if message.Content {
+		return messagehub.RetryOnlyThisAfter(4*time.Minute, "not yet")
+	}
+	return messagehub.RetryAfter(4*time.Minute, "not yet")
 }
 
 func job(ctx context.Context, message messagehub.Message[string]) error {
