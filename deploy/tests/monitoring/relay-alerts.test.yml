@@ -18,3 +18,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: The relay cannot use its database or the hub}
+
+  - interval: 1m
+    input_series:
+      - {series: 'hub_bridge_refused_total{route="queue invoices to invoices"}', values: 0x4 1x20}
+      - {series: 'hub_bridge_refused_total{route="billing to exchange orders"}', values: 3x25}
+    alert_rule_test:
+      - {alertname: MessageHubBridgeRefusals, eval_time: 4m, exp_alerts: []}
+      - alertname: MessageHubBridgeRefusals
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, route: queue invoices to invoices}
+            exp_annotations:
+              summary: "The route queue invoices to invoices has refused messages: see its error queue or the bridge's log"
+      - {alertname: MessageHubBridgeRefusals, eval_time: 21m, exp_alerts: []}

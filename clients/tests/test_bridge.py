@@ -1,0 +1,405 @@
+"""`message-hub bridge` with a real RabbitMQ. One file, so that one worker starts one broker."""
+
+import json
+import re
+import shlex
+import signal
+import time
+from collections import defaultdict
+from contextlib import ExitStack
+from functools import partial
+from urllib.parse import urlsplit
+
+import pytest
+from bridges import Bridge, from_hub, receive, receive_contents, start_bridge, to_hub
+from rabbitmq_server import rabbitmq_server
+
+from relays import IS_LONG, contents, drain, node, proxy_to, rows_in
+from support import ROOT, ended, http, program, pull_service, statuses, unique_name, until
+
+EXACT_JSON = b'{"b": 9007199254740993,  "a":1.0}'
+TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
+TRACE = {"traceparent": f"00-{TRACE_ID}-b7ad6b7169203331-01", "tracestate": "shop=1"}
+KEYED = {"ordering_key_header": "key"}
+# Longer than the bridge waits before another try.
+RETRY_SECONDS = 1.5
+both_kinds = pytest.mark.parametrize("kind", ["classic", "quorum"])
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with rabbitmq_server() as broker:
+        yield broker
+
+
+@pytest.fixture
+def start(broker, tmp_path):
+    return partial(start_bridge, broker, tmp_path)
+
+
+@pytest.fixture
+def queue(broker):
+    return broker.queue()
+
+
+def authorization(server):
+    return {"Authorization": f"Bearer {server.token}"}
+
+
+def kill(process):
+    process.kill()
+    assert process.wait() == -signal.SIGKILL
+
+
+def restarted(hub, folder):
+    return node(folder, port=urlsplit(hub.env["MESSAGE_HUB_URL"]).port)
+
+
+# --- What carries over ---
+
+
+def test_properties_and_text_headers_reach_the_hub(server, broker, start, queue, target):
+    headers = TRACE | {"hub-tenant": "acme", "hub-sender": "other", "key": 7, "city": "Köln", "list": [1]}
+    broker.publish(queue, EXACT_JSON, type="placed", message_id="1", correlation_id="o7", headers=headers)
+
+    with start(server.env, to_hub(queue, target, **KEYED)):
+        url = f"{server.url}/api/v1/services/{target.service}/receive"
+        response = http.post(url, json={"wait_seconds": 60}, headers=authorization(server))
+
+    [message] = response.json()["messages"]
+    assert EXACT_JSON in response.content
+    assert (message["sender_service"], message["message_type"]) == ("legacy", "placed")
+    assert (message["tenant"], message["ordering_key"]) == ("acme", "7")
+    assert message["metadata"] == {"city": "Köln", "correlation_id": "o7"}
+    assert TRACE_ID in message["traceparent"]
+    assert message["tracestate"] == TRACE["tracestate"]
+
+
+def test_bare_text_becomes_a_string_whose_type_is_the_routing_key_or_the_queue(
+    server, broker, start, queue, target
+):
+    exchange = broker.exchange(queue)
+    broker.publish("order.placed", '<a b="c"/>', exchange=exchange)
+    broker.publish("", "", exchange=exchange)
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        received = {one["message_type"]: one["content"] for one in receive(target, 2)}
+        assert received == {"order.placed": '<a b="c"/>', queue: ""}
+        bridge.expect("no message_id")
+        assert bridge.count("without_id") == 2
+
+
+def test_fields_and_text_metadata_reach_the_exchange(server, hub, broker, start, queue, target):
+    fields = {"sender_service": "shop", "target_service": target.service, "message_type": "placed"}
+    fields |= {"tenant": "acme", "ordering_key": "k", "content": "CONTENT"}
+    fields["metadata"] = {
+        "correlation_id": "o7",
+        "city": "Köln",
+        "count": 1,
+        "hub-sender": "other",
+        "CC": "x",
+    }
+    request = json.dumps(fields).encode().replace(b'"CONTENT"', EXACT_JSON)
+    headers = authorization(server) | TRACE | {"Content-Type": "application/json"}
+    sent = http.post(f"{server.url}/api/v1/messages", content=request, headers=headers).json()["id"]
+
+    with start(server.env, from_hub(target, broker.exchange(queue))):
+        [(method, properties, body)] = broker.take(queue)
+        assert ended(hub, sent)["status"] == "delivered"
+
+    assert (method.routing_key, body) == ("placed", EXACT_JSON)
+    assert (properties.message_id, properties.type, properties.correlation_id) == (sent, "placed", "o7")
+    assert (properties.delivery_mode, properties.content_type) == (2, "application/json")
+    assert TRACE_ID in properties.headers.pop("traceparent")
+    assert properties.headers == {
+        "city": "Köln",
+        "hub-ordering-key": "k",
+        "hub-sender": "shop",
+        "hub-tenant": "acme",
+        "hub-via": target.service,
+        "tracestate": TRACE["tracestate"],
+    }
+
+
+def test_a_repeated_id_arrives_once_for_each_route(server, broker, start, target):
+    queues = [broker.queue(), broker.queue()]
+    for queue in queues:
+        broker.publish(queue, queue, queue, message_id="1")
+
+    with start(server.env, *(to_hub(queue, target) for queue in queues)) as bridge:
+        until(lambda: bridge.count("forwarded") + bridge.count("refused") == 4)
+        assert bridge.count("refused") == 0
+    assert sorted(contents(target)) == sorted(queues)
+
+
+def test_the_example_of_the_manual_works_and_the_hub_shows_its_bridge(
+    server, hub, broker, queue, target, tmp_path
+):
+    page = (ROOT / "docs/bridge.md").read_text()
+    for line in re.findall(r"^message-hub ((?:services|topics) .*)", page, re.M):
+        server.run(*shlex.split(line, comments=True))
+    (tmp_path / "bridge.yaml").write_text(re.search(r"```yaml\n(.*?)```", page, re.S)[1])
+    options = ["--service=billing", "--scope", re.search(r"--scope (\S+)", page)[1]]
+    token = server.run("token", "--secret-key-file", server.folder / "data/secret.key", *options)
+    (tmp_path / "billing.token").write_text(token)
+    target.subscribe("invoices")
+
+    def shown():
+        services = hub.call("GET", "/stats?service=billing")["services"]
+        return next((one.get("outbox") or {} for one in services if one["name"] == "billing"), {})
+
+    with Bridge(broker, tmp_path, server.env, "--file=bridge.yaml", "--token-file=billing.token") as bridge:
+        bridge.expect("no queue 'invoices'")
+        assert not bridge.is_ready()
+        broker.exchange(queue, "order.placed", name="orders")
+        broker.publish(broker.queue(name="invoices"), "1")
+        hub.publish("orders", "order.placed", 2)
+
+        assert [(one["sender_service"], one["content"]) for one in receive(target, 1)] == [("billing", 1)]
+        assert [body for _, _, body in broker.take(queue)] == [b"2"]
+        until(bridge.is_ready)
+        until(lambda: shown().get("status") == "working")
+        assert shown()["bridge"]
+        assert "bridge" in shown()["explanation"]
+        bridge.stop()
+    until(lambda: shown()["status"] == "stopped")
+
+
+# --- Refusals ---
+
+
+@pytest.mark.parametrize(
+    ("body", "properties", "reason"),
+    [
+        pytest.param(b"\x1f\x8b", {}, "UTF-8", id="binary"),
+        pytest.param(b"2", {"type": "unknown"}, "HUB-1207", id="type"),
+        pytest.param(b"2", {"message_id": "1"}, "(?i)key|message_id", id="reused id"),
+        pytest.param(b"x" * (2 << 20), {}, "bytes|large", id="size"),
+    ],
+)
+def test_a_refused_message_goes_to_the_error_queue_and_does_not_block_its_key(
+    server, broker, start, queue, target, body, properties, reason
+):
+    target.register(delivery={"mode": "pull"}, message_types=["known"])
+    publish = partial(broker.publish, queue, type="known", headers={"key": "a"})
+    properties = {"message_id": "2", "expiration": "600000", "user_id": "test"} | properties
+    publish("1", message_id="1")
+    publish(body, **properties)
+    publish("3", message_id="3")
+
+    with start(server.env, to_hub(queue, target, **KEYED)) as bridge:
+        assert receive_contents(target, 2) == [1, 3]
+        until(lambda: bridge.count("refused") == 1)
+        bridge.stop()
+
+    [(_, copy, copied_body)] = broker.take(f"{queue}.errors")
+    assert re.search(reason, copy.headers["hub-error"])
+    assert (copied_body, copy.message_id, copy.headers["key"]) == (body, properties["message_id"], "a")
+    assert copy.expiration is None
+    assert broker.state(queue).message_count == 0
+
+
+def test_a_message_that_would_loop_goes_to_the_error_queue(server, hub, broker, start, queue, target):
+    topic, errors = unique_name(), broker.queue("quorum")
+    hub.create_topic(topic)
+    target.subscribe(topic)
+    hub.publish(topic, "t", 1)
+
+    back = {"queue": queue, "topic": topic, "error_queue": errors}
+    with start(server.env, from_hub(target, "", routing_key=queue), back):
+        [(_, copy, _)] = broker.take(errors)
+        assert "would loop" in copy.headers["hub-error"]
+        until(lambda: statuses(hub, target.service) == ["delivered"])
+
+
+@both_kinds
+def test_only_the_returned_messages_of_a_batch_get_a_nack(server, hub, broker, start, target, kind):
+    queue = broker.queue(kind)
+    types = ["bound", "bound", "unbound", "bound"] * 5
+    sent = {hub.send(target.service, name, 1, max_retries=0): name for name in types}
+    routable = {message_id for message_id, name in sent.items() if name == "bound"}
+
+    with start(server.env, from_hub(target, broker.exchange(queue, "bound"))) as bridge:
+        assert {one for one in sent if ended(hub, one)["status"] == "delivered"} == routable
+        assert bridge.count("refused") == types.count("unbound")
+    assert {properties.message_id for _, properties, _ in broker.take(queue, len(routable))} == routable
+
+
+def test_the_step_of_a_saga_is_rejected(server, hub, broker, start, queue, target):
+    step = {"name": "ship", "target_service": target.service, "pivot": True}
+    step["action"] = {"message_type": "ship", "content": 1}
+
+    with start(server.env, from_hub(target, broker.exchange(queue))):
+        saga = hub.call("POST", "/sagas?wait=60", {"sender_service": hub.service, "steps": [step]})
+    assert (saga["status"], saga["cause"]) == ("compensated", "rejected")
+    assert broker.state(queue).message_count == 0
+
+
+# --- Waiting ---
+
+
+@pytest.fixture
+def strict_queue(broker):
+    """A quorum queue that is shown to drop a message when it is first requeued."""
+    dropped = broker.queue()
+    queue = broker.queue(
+        "quorum", {"x-delivery-limit": 0, "x-dead-letter-exchange": broker.exchange(dropped)}
+    )
+    broker.publish(queue, "requeued")
+    with broker.channel() as channel:
+        channel.basic_reject(until(lambda: channel.basic_get(queue)[0]).delivery_tag)
+    broker.take(dropped)
+    return queue
+
+
+def test_an_unknown_target_uses_up_no_delivery_limit(server, broker, start, strict_queue):
+    target = server.client(unique_name())
+    broker.publish(strict_queue, "1")
+
+    with start(server.env, to_hub(strict_queue, target)) as bridge:
+        bridge.expect("retrying: .*HUB-")
+        time.sleep(RETRY_SECONDS)
+        assert not bridge.is_ready()
+
+        target.register(delivery={"mode": "pull"})
+        assert receive_contents(target, 1) == [1]
+
+
+def test_a_full_backlog_uses_up_no_delivery_limit(broker, start, strict_queue, tmp_path):
+    broker.publish(strict_queue, *map(str, range(15)), headers={"key": "a"})
+
+    with node(tmp_path, "messages.backlog_limit=10") as hub:
+        target = pull_service(hub)
+        with start(hub.env, to_hub(strict_queue, target, **KEYED)) as bridge:
+            bridge.expect("HUB-1206")
+            assert receive_contents(target, 15) == list(range(15))
+
+
+def test_a_hub_that_is_down_uses_up_no_delivery_limit(broker, start, strict_queue, tmp_path):
+    with node(tmp_path) as hub:
+        target = pull_service(hub)
+        with start(hub.env, to_hub(strict_queue, target, **KEYED)) as bridge:
+            until(bridge.is_ready)
+            kill(hub)
+            broker.publish(strict_queue, "1", "2", "3", headers={"key": "a"})
+            bridge.expect("retrying: ")
+            until(lambda: broker.state(strict_queue).message_count == 0)
+            time.sleep(120 if IS_LONG else RETRY_SECONDS)
+
+            with restarted(hub, tmp_path):
+                assert receive_contents(target, 3) == [1, 2, 3]
+
+
+# --- One consumer for ordering keys ---
+
+
+def test_a_standby_takes_over_and_does_not_double_what_the_hub_has_accepted(server, broker, start, target):
+    queue = broker.queue("quorum")
+    route = to_hub(queue, target, **KEYED)
+    broker.publish(queue, "1", message_id="1", headers={"key": "a"})
+
+    with proxy_to(server, hangs=rows_in) as proxy, start(proxy.env, route) as first:
+        until(proxy.unanswered_batches)
+        assert contents(target) == [1]
+        broker.publish(queue, "2", message_id="2", headers={"key": "a"})
+
+        with start(server.env, route) as second:
+            second.expect("stands by")
+            until(second.is_ready)
+            assert broker.state(queue).consumer_count == 1
+
+            kill(first)
+            until(lambda: second.count("forwarded") == 2)
+            assert contents(target) == [2]
+
+
+@both_kinds
+def test_a_route_with_keys_waits_for_a_foreign_consumer_to_leave(server, broker, start, target, kind):
+    queue = broker.queue(kind)
+    broker.publish(queue, "1", "2", "3", headers={"key": "a"})
+
+    with broker.channel() as foreign:
+        foreign.basic_qos(prefetch_count=1)
+        assert next(foreign.consume(queue))[2] == b"1"
+
+        with start(server.env, to_hub(queue, target, **KEYED)) as bridge:
+            bridge.expect("another consumer")
+            assert not bridge.is_ready()
+            assert contents(target) == []
+
+            foreign.close()
+            assert receive_contents(target, 3) == [1, 2, 3]
+
+
+# --- Kills ---
+
+
+class Flow:
+    """Numbers go from an AMQP program through a topic to a pull service and another AMQP program."""
+
+    def __init__(self, stack, hub, broker, folder, kind, publisher, consumer):
+        source, sink, topic = broker.queue(kind), broker.queue(kind), unique_name()
+        self.subscriber, stand_in = pull_service(hub), pull_service(hub)
+        stand_in.create_topic(topic)
+        stand_in.subscribe(topic)
+        self.subscriber.subscribe(topic)
+        self.routes = [{"queue": source, "topic": topic, **KEYED}, from_hub(stand_in, broker.exchange(sink))]
+
+        service = partial(program, "amqp_service", folder=folder, BROKER=broker.url)
+        self.publisher = stack.enter_context(service(f"{publisher}:publish", QUEUE=source))
+        self.consumer = stack.enter_context(service(f"{consumer}:consume", QUEUE=sink))
+
+    def consumed(self):
+        """The number and the key of each hub id, in the order of their first arrival."""
+        lines = re.findall(r"got (\d+) (\S+) (\S+)\n", self.consumer.output())
+        return [(int(number), key) for number, key, _ in dict.fromkeys(lines)]
+
+    def assert_complete(self):
+        count = int(self.publisher.expect(r"published (\d+)\n")[1])
+        until(lambda: len(set(self.consumed())) == count)
+        pulled = [(one["content"], one["ordering_key"]) for one in drain(self.subscriber)]
+
+        for arrived in [pulled, self.consumed()]:
+            assert sorted(number for number, _ in arrived) == list(range(count))
+            keys = defaultdict(list)
+            for number, key in arrived:
+                keys[key].append(number)
+            assert len(keys) < count
+            assert [numbers for numbers in keys.values() if numbers != sorted(numbers)] == []
+
+
+def wait_for_traffic(bridge):
+    before = bridge.counts("forwarded")
+    until(lambda: all(now >= old + 20 for now, old in zip(bridge.counts("forwarded"), before, strict=True)))
+
+
+def test_kills_of_bridge_hub_and_broker_lose_double_and_reorder_nothing(broker, start, tmp_path):
+    with ExitStack() as stack:
+        hub = stack.enter_context(node(tmp_path))
+        flows = [
+            Flow(stack, hub, broker, tmp_path, "quorum", "python", "typescript"),
+            Flow(stack, hub, broker, tmp_path, "classic", "typescript", "python"),
+        ]
+        routes = [route for flow in flows for route in flow.routes]
+        bridge = stack.enter_context(start(hub.env, *routes))
+        until(lambda: all(flow.consumed() for flow in flows))
+
+        # The broker goes last, so that the leases of the other two kills expire while it starts.
+        for _ in range(5 if IS_LONG else 1):
+            wait_for_traffic(bridge)
+            kill(bridge)
+            bridge = stack.enter_context(start(hub.env, *routes))
+
+            wait_for_traffic(bridge)
+            kill(hub)
+            hub = stack.enter_context(restarted(hub, tmp_path))
+
+            wait_for_traffic(bridge)
+            broker.crash()
+            for flow in flows:
+                flow.publisher.expect("reconnecting")
+
+        wait_for_traffic(bridge)
+        (tmp_path / "stop").touch()
+        for flow in flows:
+            flow.assert_complete()
