@@ -173,8 +173,10 @@ def test_the_example_of_the_manual_works_and_the_hub_shows_its_bridge(
     [
         pytest.param(b"\x1f\x8b", {}, "UTF-8", id="binary"),
         pytest.param(b"2", {"type": "unknown"}, "HUB-1207", id="type"),
-        pytest.param(b"2", {"message_id": "1"}, "(?i)key|message_id", id="reused id"),
+        pytest.param(b"2", {"message_id": "1"}, "message_id", id="reused id"),
         pytest.param(b"x" * (2 << 20), {}, "bytes|large", id="size"),
+        pytest.param(b"2", {"headers": {"key": "a", "trace": "x" * 130_980}}, "metadata", id="full frame"),
+        pytest.param(b"2", {"headers": {"key": "a", "hub-tenant": b"\xff"}}, "hub-tenant", id="binary label"),
     ],
 )
 def test_a_refused_message_goes_to_the_error_queue_and_does_not_block_its_key(
@@ -235,7 +237,57 @@ def test_the_step_of_a_saga_is_rejected(server, hub, broker, start, queue, targe
     assert broker.state(queue).message_count == 0
 
 
+def test_refused_messages_without_ids_each_reach_the_error_queue_once(server, broker, start, queue, target):
+    bodies = [b"\xff%d" % number for number in range(50)]
+    broker.publish(queue, *bodies)
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        until(lambda: bridge.count("refused") == len(bodies))
+        assert sorted(body for _, _, body in broker.take(f"{queue}.errors", len(bodies))) == sorted(bodies)
+        assert broker.state(f"{queue}.errors").message_count == 0
+
+
+def test_an_unreadable_message_stops_its_route_and_stays_in_the_queue(server, broker, start, queue, target):
+    broker.publish(queue, "1", correlation_id=b"\xff")
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        bridge.expect("stopped: .*not UTF-8")
+        assert not bridge.is_ready()
+        assert [body for _, _, body in broker.take(queue)] == [b"1"]
+
+
+def test_a_stream_stops_its_route(server, broker, start, target):
+    stream = broker.queue("stream")
+
+    with start(server.env, to_hub(stream, target)) as bridge:
+        until(bridge.is_ready)
+        broker.publish(stream, "1")
+        bridge.expect("stopped: .*stream")
+        assert not bridge.is_ready()
+
+
 # --- Waiting ---
+
+
+def test_messages_use_no_retry_once_their_exchange_is_known_to_be_gone(
+    server, hub, broker, start, queue, target
+):
+    exchange = broker.exchange(queue)
+    send = partial(hub.send, target.service, "t", 1, max_retries=0)
+
+    with start(server.env, from_hub(target, exchange)):
+        assert ended(hub, send())["status"] == "delivered"
+        with broker.channel() as channel:
+            channel.exchange_delete(exchange)
+        assert ended(hub, send())["status"] == "dead_letter"
+
+        waiting = send()
+        time.sleep(RETRY_SECONDS)
+        # The new exchange would return the message until it has its binding.
+        server.run("services", "pause", target.service)
+        broker.exchange(queue, name=exchange)
+        server.run("services", "resume", target.service)
+        assert ended(hub, waiting)["status"] == "delivered"
 
 
 @pytest.fixture
