@@ -94,7 +94,8 @@ impl FairQueues {
         limits: BacklogLimits,
         scheduled_limit: Option<BacklogSize>,
     ) {
-        let large = scheduled_limit.map_or(limits.size(), |limit| limit.at_most(limits.size())).scaled(0.25);
+        let large =
+            scheduled_limit.map_or_else(|| limits.size(), |limit| limit.at_most(limits.size())).scaled(0.25);
         backlogs.retain(|_, backlog| {
             let length = backlog.depth.saturating_sub(backlog.in_flight);
             length >= MIN_MEASURED_LENGTH || (backlog.depth > 0 && backlog.size().reaches(large))

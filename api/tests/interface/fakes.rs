@@ -375,7 +375,12 @@ impl MessageStore for FakeStore {
             records.values().filter(|record| record.message.target == *target && record.status.is_open());
         let messages: Vec<_> = open
             .map(|Record { message, .. }| {
-                SampledMessage::new(message.sender.clone(), message.extras.as_deref(), false)
+                SampledMessage::new(
+                    message.sender.clone(),
+                    message.extras.as_deref(),
+                    message.priority,
+                    false,
+                )
             })
             .collect();
         Ok(FlowSample { population: messages.len() as u64, messages, is_complete: true })

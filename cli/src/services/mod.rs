@@ -260,7 +260,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
         Command::Backlog(service) => show_backlog(&client, output, &service.name, &response.body).await,
         Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
-        Command::Flows(_) => output.page(&response.body, FLOWS),
+        Command::Flows(_) => show_flows(output, &response.body),
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
@@ -362,6 +362,15 @@ async fn show_backlog(
 
     if output.is_table() && output::parse(body)?["depth"] != 0 {
         health::note_why_waiting(client, name).await;
+    }
+    Ok(())
+}
+
+fn show_flows(output: Output, body: &Bytes) -> Result<(), Failure> {
+    output.page(body, FLOWS)?;
+
+    if output::parse(body)?["estimated"] == true {
+        output::note("these are estimates from a sample, which misses small flows");
     }
     Ok(())
 }

@@ -50,12 +50,19 @@ struct Load {
     others: BacklogSize,
 }
 
+/// Messages between two measurements, through all nodes.
+struct Changes {
+    accepted: f64,
+    ended: f64,
+    delivered: f64,
+}
+
 /// The fair queue of one target.
 #[derive(Debug, Default)]
 pub struct FairQueue {
     /// What each flow would have left if it had got exactly its share. One that has got more still has that here, which moves its
     /// next messages back. So small flows cannot starve a flood.
-    ideal: Shares,
+    ideal: BTreeMap<Priority, Shares>,
     /// What each flow has in the store.
     stored: Shares,
     profiles: BTreeMap<Priority, DueProfile>,
@@ -93,22 +100,23 @@ impl FairQueue {
     /// store's clock.
     pub fn place(&mut self, message: &NewMessage, due_at: Timestamp) -> Option<Placement> {
         let flow = FlowId::of(message);
-        let rank = self.ideal.rank(&flow);
-        let length = self.ideal.total();
+        let ideal = self.ideal.entry(message.priority).or_default();
+        let profile = self.profiles.entry(message.priority).or_default();
+        let (rank, length) = (ideal.rank(&flow), ideal.total());
 
-        // A queue that has begun since the last measurement began with this message.
-        let profile = self.profiles.entry(message.priority).or_insert_with(|| DueProfile(vec![due_at]));
-        let gains = length - rank >= MIN_PASSED.max(length / 4.0);
-        // It goes before the flood's message of the same round.
-        let wanted =
-            profile.time_at((rank - 1.0).max(0.0), length, due_at).filter(|_| gains).unwrap_or(due_at);
+        let wanted = if length - rank >= MIN_PASSED.max(length / 4.0) {
+            // It goes before the flood's message of the same round.
+            profile.time_at((rank - 1.0).max(0.0), length, due_at).unwrap_or(due_at)
+        } else {
+            profile.extend(length, due_at);
+            due_at
+        };
 
         // It does not pass the last message of its own flow.
         self.stored.add(&flow, 1.0);
-        let share = self.ideal.add(&flow, 1.0)?;
-        let last = share.last.filter(|(priority, _)| *priority == message.priority);
-        let virtual_time = last.map_or(wanted, |(_, last)| wanted.max(last)).min(due_at);
-        share.last = Some((message.priority, virtual_time));
+        let share = ideal.add(&flow, 1.0)?;
+        let virtual_time = share.last.map_or(wanted, |last| wanted.max(last)).min(due_at);
+        share.last = Some(virtual_time);
 
         (virtual_time < due_at).then_some(Placement { virtual_time, is_at_front: rank <= MAX_FRONT_RANK })
     }
@@ -196,10 +204,16 @@ impl FairQueue {
         measurement.waiting() > 0.0 && (!self.explains(measurement) || is_outdated)
     }
 
-    /// Whether the model knows at least half of the waiting messages. It does not after a start, after scheduled messages have
-    /// become due, or if other nodes accept most.
+    /// Whether the model still describes the queue. It knows less than half after a start, after scheduled messages have become due,
+    /// or if other nodes accept most. And it cannot tell whose messages were cancelled or have expired.
     fn explains(&self, measurement: &Measurement) -> bool {
-        self.ideal.total() * 2.0 >= measurement.waiting()
+        let Changes { ended, delivered, .. } = self.changes(&measurement.backlog);
+        let is_purged = ended - delivered >= MIN_PASSED.max(ended / 10.0);
+        !is_purged && self.modelled() * 2.0 >= measurement.waiting()
+    }
+
+    fn modelled(&self) -> f64 {
+        self.ideal.values().map(Shares::total).sum()
     }
 
     /// Corrects the estimates.
@@ -209,8 +223,12 @@ impl FairQueue {
         let waiting = measurement.waiting();
         let Measurement { backlog, scheduled, profiles } = measurement;
 
-        self.ideal.serve(self.served(&backlog));
-        self.ideal.serve_down_to(waiting);
+        let mut served = self.served(&backlog).max(self.modelled() - waiting);
+        for shares in self.ideal.values_mut().rev() {
+            let rest = (served - shares.total()).max(0.0);
+            shares.serve(served);
+            served = rest;
+        }
         self.stored.serve_down_to(waiting);
         self.changes_since_sample +=
             u32::from(self.backlog != Some(backlog) || self.measured_scheduled != scheduled.count);
@@ -220,7 +238,10 @@ impl FairQueue {
             self.scheduled_fraction = sample.scheduled_fraction();
             self.changes_since_sample = 0;
             if restarts {
-                self.ideal = self.stored.clone();
+                self.ideal = sample
+                    .by_priority()
+                    .map(|(priority, part)| (priority, Shares::from_sample(&part)))
+                    .collect();
             }
         }
 
@@ -234,12 +255,19 @@ impl FairQueue {
     /// How many messages have ended since the last measurement. A node that sees a third of the arrivals counts a third of them:
     /// otherwise a flow that uses all nodes would look small to each.
     fn served(&self, backlog: &Backlog) -> f64 {
-        let Some(before) = &self.backlog else { return 0.0 };
-        let accepted = backlog.accepted_total.saturating_sub(before.accepted_total);
-        let ended = (before.depth + accepted).saturating_sub(backlog.depth);
+        let Changes { accepted, ended, .. } = self.changes(backlog);
+        let seen = if accepted > 0.0 { self.arrivals as f64 / accepted } else { 1.0 };
+        ended * seen.clamp(MIN_SEEN_FRACTION, 1.0)
+    }
 
-        let seen = if self.arrivals >= accepted { 1.0 } else { self.arrivals as f64 / accepted as f64 };
-        ended as f64 * seen.max(MIN_SEEN_FRACTION)
+    fn changes(&self, backlog: &Backlog) -> Changes {
+        let before = self.backlog.as_ref().unwrap_or(backlog);
+        let accepted = backlog.accepted_total.saturating_sub(before.accepted_total);
+        Changes {
+            accepted: accepted as f64,
+            ended: (before.depth + accepted).saturating_sub(backlog.depth) as f64,
+            delivered: backlog.delivered_total.saturating_sub(before.delivered_total) as f64,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::id::ServiceName;
-use crate::message::{Extras, NewMessage};
+use crate::message::{Extras, NewMessage, Priority};
 use crate::port::BacklogSize;
 
 const MAX_SAMPLED: u64 = 500;
@@ -36,16 +36,17 @@ impl FlowId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SampledMessage {
     flow: FlowId,
+    priority: Priority,
     was_scheduled: bool,
 }
 
 impl SampledMessage {
     /// `is_delayed`: whether its `deliver_at` is later than its creation.
-    pub fn new(sender: ServiceName, extras: Option<&Extras>, is_delayed: bool) -> Self {
+    pub fn new(sender: ServiceName, extras: Option<&Extras>, priority: Priority, is_delayed: bool) -> Self {
         // A message that the hub makes has such a `deliver_at` if it is stored late.
         let is_derived =
             extras.is_some_and(|extras| extras.publication_id.is_some() || extras.is_from_saga_or_schedule());
-        Self { flow: FlowId::new(sender, extras), was_scheduled: is_delayed && !is_derived }
+        Self { flow: FlowId::new(sender, extras), priority, was_scheduled: is_delayed && !is_derived }
     }
 }
 
@@ -75,6 +76,19 @@ impl FlowSample {
     pub fn largest_flows(&self) -> Vec<(FlowId, u64)> {
         let known = self.hits().into_iter().filter(|(_, hits)| self.is_significant(*hits));
         known.map(|(flow, hits)| (flow.clone(), (f64::from(hits) * self.weight()).round() as u64)).collect()
+    }
+
+    /// A sample for each priority that occurs.
+    pub(super) fn by_priority(&self) -> impl Iterator<Item = (Priority, Self)> {
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        for message in &self.messages {
+            parts.entry(message.priority).or_default().push(message.clone());
+        }
+
+        parts.into_iter().map(|(priority, messages)| {
+            let population = (messages.len() as f64 * self.weight()).round() as u64;
+            (priority, Self { messages, population, is_complete: self.is_complete })
+        })
     }
 
     /// How often each flow occurs, most often first.

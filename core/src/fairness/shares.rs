@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::{FlowId, FlowSample};
 use crate::id::ServiceName;
-use crate::message::Priority;
 use crate::time::Timestamp;
 
 const MAX_SENDERS: usize = 256;
@@ -29,7 +28,7 @@ pub(super) struct TenantShare {
     tenant: Option<Arc<str>>,
     count: f64,
     /// Where its last message stands.
-    pub(super) last: Option<(Priority, Timestamp)>,
+    pub(super) last: Option<Timestamp>,
 }
 
 /// The messages of a sender or a tenant, and those of the largest that it competes with.

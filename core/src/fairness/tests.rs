@@ -21,6 +21,9 @@ struct Store {
     /// By due time and arrival.
     waiting: BTreeMap<(Timestamp, u64), NewMessage>,
     accepted: u64,
+    delivered: u64,
+    /// That of the next messages. The queue ignores it.
+    priority: Priority,
     now: Timestamp,
     limits: BacklogLimits,
     scheduled_limit: Option<BacklogSize>,
@@ -33,6 +36,8 @@ impl Store {
             nodes,
             waiting: BTreeMap::new(),
             accepted: 0,
+            delivered: 0,
+            priority: Priority::default(),
             now: Timestamp::from_millis(1_800_000_000_000),
             limits: BacklogLimits::NONE,
             scheduled_limit: None,
@@ -53,6 +58,7 @@ impl Store {
         };
         let message = NewMessage {
             created_at: self.now,
+            priority: self.priority,
             deliver_at: Some(self.now.plus(delay)),
             ..template.to_message(MessageId(Uuid::nil()), "", Extras::default(), self.now, SECOND)
         };
@@ -66,7 +72,7 @@ impl Store {
         let placement = delay.is_zero().then(|| queue.place(&message, self.now)).flatten();
         self.accepted += 1;
         self.waiting.insert(
-            (placement.map_or(message.due_at(), |placement| placement.virtual_time), self.accepted),
+            (placement.map_or_else(|| message.due_at(), |placement| placement.virtual_time), self.accepted),
             message,
         );
         Ok(())
@@ -83,6 +89,7 @@ impl Store {
     }
 
     fn take(&mut self, count: usize) -> Vec<String> {
+        self.delivered += count.min(self.waiting.len()) as u64;
         (0..count)
             .map_while(|_| self.waiting.pop_first())
             .map(|(_, message)| message.message_type.to_string())
@@ -106,6 +113,7 @@ impl Store {
             backlog: Backlog {
                 depth: self.waiting.len() as u64,
                 accepted_total: self.accepted,
+                delivered_total: self.delivered,
                 ..Backlog::default()
             },
             scheduled: BacklogSize { count: (self.waiting.len() - due.len()) as u64, bytes: 0 },
@@ -120,6 +128,7 @@ impl Store {
             SampledMessage::new(
                 message.sender.clone(),
                 message.extras.as_deref(),
+                message.priority,
                 message.due_at() > message.created_at,
             )
         });
@@ -145,10 +154,38 @@ fn count(flows: &[String], prefix: &str) -> usize {
 fn a_small_tenant_passes_a_batch_that_has_not_been_measured_yet() {
     let mut store = Store::new(1);
     store.send("shop/flood", 1_000);
+    store.now = store.now.plus(5 * SECOND);
 
-    store.send("shop/small", 1);
+    store.send("shop/small", 10);
 
-    assert_eq!(store.position("shop/small"), 0);
+    assert_eq!(store.take(10), ["shop/small"; 10]);
+}
+
+#[test]
+fn a_tenant_whose_flood_was_cancelled_is_small_again() {
+    let mut store = Store::new(1);
+    store.send("shop/mistake", 1_000);
+    store.send("shop/flood", 1_000);
+    store.tick();
+    store.waiting.retain(|_, message| message.tenant() != Some("mistake"));
+    store.tick();
+
+    store.send("shop/mistake", 1);
+
+    assert_eq!(store.position("shop/mistake"), 0);
+}
+
+#[test]
+fn a_flood_does_not_count_against_its_tenant_at_another_priority() {
+    let mut store = Store::new(1);
+    store.send("shop/flood", 1_000);
+    store.priority = Priority::new(1).unwrap();
+    store.send("shop/import", 1_000);
+    store.priority = Priority::default();
+
+    store.send("shop/import", 1);
+
+    assert_eq!(store.position("shop/import"), 0);
 }
 
 #[test]

@@ -8,13 +8,14 @@ use crate::raw_json::compact;
 use crate::shell::quote;
 
 macro_rules! commands {
-    ($($name:ident($($value:ident),*) = $pattern:literal;)+) => {
+    ($($(#[$attribute:meta])* $name:ident($($value:ident),*) = $pattern:literal;)+) => {
         /// The name and the pattern of each command; see [`render`].
         pub const PATTERNS: &[(&str, &str)] = &[$((stringify!($name), $pattern)),+];
 
         $(
             #[doc = concat!("`message-hub ", $pattern, "`")]
             #[must_use]
+            $(#[$attribute])*
             pub fn $name($($value: impl Display),*) -> String {
                 render($pattern, &[$($value.to_string()),*])
             }
@@ -28,6 +29,7 @@ commands! {
     health(url) = "health --url={}";
 
     messages_get(id) = "messages get {}";
+    #[expect(clippy::too_many_arguments, reason = "one for each option")]
     messages_list(status, target, sender, tenant, message_type, correlation_id, ordering_key, since) =
         "messages list --status={} --target={} --sender={} --tenant={} --type={} --correlation-id={} --ordering-key={} --since={}";
     messages_of_key(target, key) = "messages list --target={} --ordering-key={}";

@@ -23,8 +23,8 @@ const NEAR_LIMIT_DIVISOR: u64 = 5;
 const AGE_RECHECK_DIVISOR: u32 = 8;
 
 const ALL_LOADS: &str = "SELECT b.target, sum(b.depth)::int8 AS depth, sum(b.bytes)::int8 AS bytes, \
-     sum(b.in_flight)::int8 AS in_flight, sum(b.accepted_total)::int8 AS accepted_total, hub_millis(hub_now()) AS now \
-     FROM backlog b GROUP BY b.target";
+     sum(b.in_flight)::int8 AS in_flight, sum(b.accepted_total)::int8 AS accepted_total, \
+     sum(b.delivered_total)::int8 AS delivered_total, hub_millis(hub_now()) AS now FROM backlog b GROUP BY b.target";
 /// Includes the age of the first message that is ready to go: one index lookup for each priority.
 pub(super) const TARGET_LOADS: &str = "SELECT s.target, s.depth, s.bytes, CASE WHEN s.depth > s.in_flight THEN ( \
       SELECT hub_millis(hub_now()) - hub_millis(min(x.due)) FROM generate_series(0, 9) AS level(priority) \
@@ -227,6 +227,7 @@ fn read_counters(row: &PgRow) -> Result<(ServiceName, Backlog), PgError> {
         bytes: row::sum(row, "bytes")?,
         in_flight: row::sum(row, "in_flight")?,
         accepted_total: row::sum(row, "accepted_total")?,
+        delivered_total: row::sum(row, "delivered_total")?,
         ..Backlog::default()
     };
     Ok((row::service(row, "target")?, backlog))

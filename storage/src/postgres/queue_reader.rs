@@ -86,7 +86,7 @@ pub(super) static PICK: LazyLock<String> = LazyLock::new(|| {
     format!(
         "WITH picked AS MATERIALIZED (SELECT a.id FROM (SELECT w.id FROM {} UNION ALL SELECT w.id FROM {} \
             UNION ALL SELECT w.id FROM {} WHERE w.status <> 'pending' OFFSET 0) AS a WHERE random() * $2::int8 < 1 LIMIT {}) \
-         SELECT m.sender_service, m.extras, coalesce(m.deliver_at > m.created_at, false) AS is_delayed \
+         SELECT m.sender_service, m.extras, m.priority, coalesce(m.deliver_at > m.created_at, false) AS is_delayed \
          FROM picked p JOIN messages m ON m.id = ANY (ARRAY[p.id])",
         waiting(IS_DUE, "ALL"),
         waiting(IS_BEHIND, "ALL"),
@@ -175,6 +175,7 @@ impl QueueReader for Inner {
             Ok(SampledMessage::new(
                 row::service(row, "sender_service")?,
                 extras.as_deref(),
+                row::priority(row, "priority")?,
                 row::get(row, "is_delayed")?,
             ))
         };

@@ -31,7 +31,7 @@ pub(super) async fn many_do_not_hold_up_few(harness: &Harness) -> CaseResult {
         let message = harness.message(1_000 + newcomer, &name, "target")?;
         let id = message.id;
         match harness.accept_all(vec![message], AcceptMode::Each).await?.pop() {
-            Some(Ok(_)) => break [id, harness.accept(harness.message(100, &name, "target")?).await?.id],
+            Some(Ok(_)) => break [id, harness.accept(harness.message(9_000, &name, "target")?).await?.id],
             Some(Err(AcceptRefusal::BacklogFull { .. })) => {
                 tokio::time::sleep(Duration::from_millis(50)).await
             }

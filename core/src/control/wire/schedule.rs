@@ -33,6 +33,18 @@ frozen!(struct DefinitionV1 of Definition {
 });
 frozen_arc!(DefinitionV1 of Definition);
 
+impl From<Arc<Definition>> for Box<DefinitionV1> {
+    fn from(own: Arc<Definition>) -> Self {
+        Self::new(own.into())
+    }
+}
+
+impl From<Box<DefinitionV1>> for Arc<Definition> {
+    fn from(frozen: Box<DefinitionV1>) -> Self {
+        (*frozen).into()
+    }
+}
+
 frozen!(struct ScheduleV1 of Schedule {
     name: ScheduleName,
     definition: DefinitionV1,
@@ -51,7 +63,7 @@ frozen!(struct FiringV1 of Firing {
 });
 
 frozen!(enum ChangeV1 of ScheduleChange {
-    Put { definition: DefinitionV1, enabled: Option<bool> },
+    Put { definition: Box<DefinitionV1>, enabled: Option<bool> },
     SetEnabled { enabled: bool },
     Run {},
     Delete {},

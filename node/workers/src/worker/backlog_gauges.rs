@@ -104,7 +104,9 @@ impl BacklogGauges {
 
         // An autoscaler needs a zero for a service that has never had a message. This takes no label from a busy one.
         for service in idle.into_iter().take(MAX_LABELS) {
-            counts.entry(service.to_string()).or_insert(Counts { is_unused: true, ..Counts::default() });
+            counts
+                .entry(service.to_string())
+                .or_insert_with(|| Counts { is_unused: true, ..Counts::default() });
         }
         Ok(counts)
     }

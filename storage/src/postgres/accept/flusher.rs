@@ -83,8 +83,9 @@ async fn enforce_backlog_limits(inner: &Inner, batch: &mut Batch, deadline: Inst
         let is_unlimited = row.mode == AcceptMode::Always || message.ignores_backlog_limits();
         open.push((at, row, if is_unlimited { BacklogLimits::NONE } else { own }));
 
-        let target =
-            arrivals.entry(&message.target).or_insert(Arrivals { load: Load::default(), limit: own.size() });
+        let target = arrivals
+            .entry(&message.target)
+            .or_insert_with(|| Arrivals { load: Load::default(), limit: own.size() });
         target.limit = target.limit.at_most(own.size());
         if message.hold.is_none() {
             target.load.add(Load { depth: 1, bytes: message_bytes(message) });

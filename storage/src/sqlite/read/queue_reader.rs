@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use hub_core::fairness::{DueProfile, FlowSample, SampledMessage};
 use hub_core::id::ServiceName;
 use hub_core::message::Priority;
-use hub_core::port::{BacklogSize, StoreError};
+use hub_core::port::{BacklogSize, Clock, StoreError};
 use hub_core::time::Timestamp;
 use sqlx::sqlite::SqliteRow;
+use tokio::sync::OnceCell;
 
 use super::Reader;
 use crate::queue_reader::QueueReader;
@@ -72,21 +73,23 @@ static PICK: LazyLock<String> = LazyLock::new(|| {
             UNION ALL SELECT d.id {WAITING} AND d.due = ?3 AND random() % ?4 = 0 \
             UNION ALL SELECT d.id {LATER_RETRIES} AND random() % ?4 = 0 \
             LIMIT {}) \
-         SELECT m.sender_service, m.extras, coalesce(m.deliver_at > m.created_at, 0) AS is_delayed \
+         SELECT m.sender_service, m.extras, d.priority, coalesce(m.deliver_at > m.created_at, 0) AS is_delayed \
          FROM picked p CROSS JOIN deliveries d ON d.id = p.id CROSS JOIN messages m ON m.seq = d.seq",
         FlowSample::MAX_LEN
     )
 });
 
-/// The queues at one time.
+/// The queues, with the clock that says what is due.
 pub(in crate::sqlite) struct Queues<'a> {
     reader: &'a Reader,
-    now: Timestamp,
+    clock: &'a dyn Clock,
+    /// Only the first read forces a commit: one for each would slow down a busy node.
+    committed: OnceCell<()>,
 }
 
 impl Reader {
-    pub(in crate::sqlite) const fn queues(&self, now: Timestamp) -> Queues<'_> {
-        Queues { reader: self, now }
+    pub(in crate::sqlite) const fn queues<'a>(&'a self, clock: &'a dyn Clock) -> Queues<'a> {
+        Queues { reader: self, clock, committed: OnceCell::const_new() }
     }
 }
 
@@ -103,12 +106,14 @@ impl Queues<'_> {
         number: Option<i64>,
         read: fn(&SqliteRow) -> Result<T, DbError>,
     ) -> Result<Vec<T>, DbError> {
+        self.committed.get_or_try_init(|| async { self.reader.up_to_date_pool().await.map(drop) }).await?;
+
         let query = sqlx::query(sql)
             .bind(target.as_str())
-            .bind(self.now.as_millis())
+            .bind(self.clock.now().as_millis())
             .bind(Timestamp::MAX.as_millis())
             .bind(number);
-        let rows = query.fetch_all(&self.reader.up_to_date_pool().await?).await;
+        let rows = query.fetch_all(&self.reader.pool()).await;
         rows.map_err(DbError::sql("measuring a queue"))?.iter().map(read).collect()
     }
 }
@@ -146,6 +151,7 @@ impl QueueReader for Queues<'_> {
             Ok(SampledMessage::new(
                 column::parse(row, "sender_service")?,
                 extras.as_deref(),
+                column::priority(row, "priority")?,
                 column::get(row, "is_delayed")?,
             ))
         };

@@ -299,7 +299,7 @@ impl MessageStore for Store {
     }
 
     async fn scheduled(&self, target: &ServiceName) -> Result<BacklogSize, StoreError> {
-        self.inner.ports.reader.queues(self.inner.ports.clock.now()).count_scheduled(target).await
+        self.inner.ports.reader.queues(&*self.inner.ports.clock).count_scheduled(target).await
     }
 
     fn scheduled_limit(&self) -> Option<BacklogSize> {
@@ -307,12 +307,12 @@ impl MessageStore for Store {
     }
 
     async fn count_due(&self, target: &ServiceName) -> Result<u64, StoreError> {
-        Ok(self.inner.ports.reader.queues(self.inner.ports.clock.now()).count_due(target).await?)
+        Ok(self.inner.ports.reader.queues(&*self.inner.ports.clock).count_due(target).await?)
     }
 
     async fn sample_flows(&self, target: &ServiceName) -> Result<FlowSample, StoreError> {
         let waiting = self.backlog(target).await?.waiting(self.scheduled(target).await?);
-        self.inner.ports.reader.queues(self.inner.ports.clock.now()).sample(target, waiting).await
+        self.inner.ports.reader.queues(&*self.inner.ports.clock).sample(target, waiting).await
     }
 
     async fn backlogs(&self) -> Result<Vec<(ServiceName, Backlog)>, StoreError> {

@@ -18,7 +18,7 @@ const SHUTDOWN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The bounds of the interval between two measurements of the queues. Within them, measuring takes a tenth of the time.
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The interval between two steps that make the database file smaller, and the backoff after a step that failed.
 const SHRINK_INTERVAL: Duration = Duration::from_millis(250);
@@ -71,7 +71,7 @@ async fn keep_measuring(inner: &Inner) {
         let started = clock.instant();
         match reader.counters().await {
             Ok(backlogs) => {
-                let queues = reader.queues(clock.now());
+                let queues = reader.queues(&**clock);
                 feed.fair_queues
                     .measure(&queues, backlogs, *options.backlog.get(), options.scheduled_limit.get())
                     .await;
