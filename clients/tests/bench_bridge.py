@@ -77,7 +77,7 @@ def run_bridge(server, routes, length, arrived):
         try:
             while arrived() < length:
                 assert bridge.poll() is None, "the bridge has ended"
-                time.sleep(0.02)
+                time.sleep(0.2)
             rate = length / (time.monotonic() - start)
             return rate, re.search(r"VmHWM:\s*(.*)", Path(f"/proc/{bridge.pid}/status").read_text())[1]
         finally:

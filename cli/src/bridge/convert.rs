@@ -37,7 +37,11 @@ pub(super) fn to_hub(
 ) -> Result<BatchItem, String> {
     let header =
         |name: &str| message.headers.get(name).filter(|value| !value.is_empty()).map(ToString::to_string);
-    let label = |name: &str| header(name).or_else(|| message.numbers.get(name).map(i64::to_string));
+    let label = |name: &str| match message.other_headers.get(name) {
+        Some(Some(number)) => Ok(Some(number.to_string())),
+        Some(None) => Err(format!("the header {name} is neither text nor a whole number")),
+        None => Ok(header(name)),
+    };
     let target = route.target.as_str();
     if header(VIA).is_some_and(|via| via.split(',').any(|name| name == target)) {
         return Err(format!(
@@ -56,8 +60,8 @@ pub(super) fn to_hub(
             .map(String::from),
         content: Some(content(message.body)?.into()),
         metadata: (!metadata.is_empty()).then(|| json!(metadata).to_string().into()),
-        ordering_key: route.ordering_key_header.as_deref().and_then(label),
-        tenant: label(TENANT),
+        ordering_key: route.ordering_key_header.as_deref().map_or(Ok(None), label)?,
+        tenant: label(TENANT)?,
         ..addressed(route, sender)
     };
     let context = MessageContext {
@@ -124,7 +128,7 @@ pub(super) fn to_amqp(message: &ReceivedMessage<'_>, route: &OutboundRoute) -> R
         message_type: Some(&message.message_type),
         correlation_id: headers.remove("correlation_id"),
         headers,
-        numbers: BTreeMap::new(),
+        other_headers: BTreeMap::new(),
         body: message.content.get().as_bytes(),
     };
     Publication::json(&route.exchange, &amqp).map_err(|error| error.to_string())
@@ -178,13 +182,13 @@ mod tests {
             id: Some("1"),
             routing_key: "placed",
             headers: [("x-request-id", "r")].into(),
-            numbers: [("customer", 7)].into(),
+            other_headers: [("customer", Some(7))].into(),
             body: b"1",
             ..AmqpMessage::default()
         };
         let mut again = first.clone();
         again.headers.extend([("x-last-death-reason", "expired"), ("hub-error", "earlier")]);
-        again.numbers.insert("x-delivery-count", 2);
+        again.other_headers.insert("x-delivery-count", Some(2));
 
         let expected = json!({"topic": "orders", "message_type": "placed", "content": 1, "ordering_key": "7", "metadata": {"x-request-id": "r"}});
         for message in [first, again] {
@@ -213,5 +217,12 @@ mod tests {
 
         assert!(via("orders,legacy").unwrap_err().contains("would loop"));
         assert!(via("old-orders,legacy").unwrap().message.contains("old-orders,legacy"));
+    }
+
+    #[test]
+    fn an_ordering_key_of_another_type_is_refused() {
+        let message = AmqpMessage { other_headers: [("customer", None)].into(), ..AmqpMessage::default() };
+
+        assert!(convert("q", &message).unwrap_err().contains("the header customer"));
     }
 }

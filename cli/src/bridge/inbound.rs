@@ -7,17 +7,17 @@
 use std::time::Duration;
 
 use hub_core::error::code;
-use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Session};
+use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, Session};
 use message_hub_client::{Call, Error, MessageInput, Problem, source};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::convert::{self, BatchItem};
 use super::routes::InboundRoute;
 use super::supervisor::{RouteError, Supervisor};
 use crate::batch_policy::{
-    BATCH_PATH, BatchResponse, MAX_BATCH_BYTES, atomic_results, is_batch_refusal, may_accept_smaller,
-    parse_results,
+    BATCH_PATH, BatchResponse, MAX_BATCH_BYTES, atomic_results, is_batch_refusal, is_key_reused,
+    may_accept_smaller, parse_results,
 };
 use crate::{Failure, output};
 
@@ -53,9 +53,14 @@ impl Inbound<'_> {
             let started = source::instant();
             let result = self.consume(session, consumer, prefetch).await;
 
-            // If one message breaks the connection again and again, the others must not be requeued with it.
-            prefetch =
-                if result.is_err() && source::instant() < started + MIN_STABLE_TIME { 1 } else { PREFETCH };
+            if prefetch == 1 && matches!(&result, Err(RouteError::Broker(error)) if error.is_unreadable()) {
+                return Err(RouteError::Unreadable);
+            }
+
+            // One message may break the connection again, or the broker's consumer timeout may close the channel again. The others
+            // must not be requeued each time.
+            let may_recur = source::instant() < started + MIN_STABLE_TIME || session.is_open();
+            prefetch = if result.is_err() && may_recur { 1 } else { PREFETCH };
             result
         };
         self.supervisor.keep_connected(work).await
@@ -131,6 +136,9 @@ impl Inbound<'_> {
 
             // After a lost connection, the broker has requeued what is still in the buffer.
             let batch = batch?.filter(|_| consumer.is_open()).ok_or(RouteError::Closed)?;
+            if batch.iter().any(Delivery::is_from_stream) {
+                return Err(RouteError::Stream);
+            }
             if self.route.ordering_key_header.is_some() && consumer.consumer_count().await? > 1 {
                 return Err(RouteError::OtherConsumer);
             }
@@ -151,7 +159,7 @@ impl Inbound<'_> {
         consumer: &Consumer,
         batch: Vec<Delivery>,
     ) -> Result<Vec<Pending>, RouteError> {
-        let mut pending = Vec::new();
+        let (mut pending, mut refused) = (Vec::new(), Vec::new());
         for delivery in batch {
             match convert::to_hub(&delivery.message(), &self.route, self.supervisor.bridge.sender.as_ref()) {
                 Ok(mut item) => {
@@ -162,9 +170,11 @@ impl Inbound<'_> {
                     }
                     pending.push(Pending { delivery, item });
                 }
-                Err(reason) => self.refuse(session, consumer, &delivery, &reason).await?,
+                Err(reason) => refused.push((delivery, reason)),
             }
         }
+
+        self.refuse(session, consumer, &refused).await?;
         Ok(pending)
     }
 
@@ -238,63 +248,89 @@ impl Inbound<'_> {
         }
 
         let mut failure = None;
+        let mut refused = Vec::new();
         for (one, problem) in std::mem::take(part).into_iter().zip(results) {
             match problem {
                 None => consumer.ack(&one.delivery).await?,
                 Some(problem) if is_batch_refusal(&problem) => part.push(one),
-                Some(problem) if is_final(&problem) => {
-                    self.refuse(session, consumer, &one.delivery, &problem.to_string()).await?
-                }
+                Some(problem) if is_final(&problem) => refused.push((one.delivery, reason(&problem))),
                 Some(problem) => {
                     failure = Some(problem.into());
                     part.push(one);
                 }
             }
         }
+
+        self.refuse(session, consumer, &refused).await?;
         Ok(failure)
     }
 
-    /// Moves a message to the error queue.
+    /// Moves messages to the error queue, each with its reason.
     async fn refuse(
         &self,
         session: &Session,
         consumer: &Consumer,
-        delivery: &Delivery,
-        reason: &str,
+        refused: &[(Delivery, String)],
     ) -> Result<(), RouteError> {
-        while let Err(error) = self.publish_error(session, delivery, reason).await {
+        let queue = &self.route.error_queue;
+        let mut copies: Vec<_> = refused
+            .iter()
+            .map(|(delivery, reason)| delivery.to_error(queue, &output::one_line(reason)))
+            .collect();
+        while !copies.is_empty()
+            && let Err(error) = self.publish_errors(session, &mut copies).await
+        {
             if !consumer.is_open() {
                 return Err(error);
             }
             self.supervisor.back_off(error).await?;
         }
 
-        self.supervisor
-            .monitor
-            .record_refusal(&format!("a message went to {}: {reason}", self.route.error_queue.as_str()));
-        Ok(consumer.ack(delivery).await?)
+        for (delivery, reason) in refused {
+            self.supervisor
+                .monitor
+                .record_refusal(&format!("a message went to {}: {reason}", queue.as_str()));
+            consumer.ack(delivery).await?;
+        }
+        Ok(())
     }
 
-    async fn publish_error(
+    /// Leaves in `copies` what the error queue has not confirmed.
+    async fn publish_errors(
         &self,
         session: &Session,
-        delivery: &Delivery,
-        reason: &str,
+        copies: &mut Vec<Publication>,
     ) -> Result<(), RouteError> {
         // An operator may have deleted it, to empty it.
         session.ensure_queue(&self.route.error_queue).await?;
         let mut publisher = session.publisher().await?;
-        let copy = [delivery.to_error(&self.route.error_queue, &output::one_line(reason))];
 
-        let mut confirmed = Box::pin(publisher.publish(&copy));
-        loop {
-            match timeout(CONFIRM_WARNING_DELAY, &mut confirmed).await {
-                Ok(results) => {
-                    return results?.into_iter().collect::<Result<_, _>>().map_err(RouteError::ErrorQueue);
-                }
-                Err(_) => self.supervisor.record_failure(&RouteError::Unconfirmed),
+        let warn = async {
+            loop {
+                sleep(CONFIRM_WARNING_DELAY).await;
+                self.supervisor.record_failure(&RouteError::Unconfirmed);
             }
-        }
+        };
+        let results = tokio::select! {
+            results = publisher.publish(copies) => results?,
+            never = warn => never,
+        };
+
+        *copies = copies
+            .drain(..)
+            .zip(&results)
+            .filter(|(_, result)| result.is_err())
+            .map(|(copy, _)| copy)
+            .collect();
+        results.into_iter().collect::<Result<_, _>>().map_err(RouteError::ErrorQueue)
+    }
+}
+
+fn reason(problem: &Problem) -> String {
+    if is_key_reused(problem) {
+        format!("{}: an earlier message had this message_id, but another body or other headers", problem.code)
+    } else {
+        problem.to_string()
     }
 }
 

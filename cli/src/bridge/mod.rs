@@ -100,7 +100,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         inbound.push(Inbound { supervisor: supervise(route.name())?, route });
     }
     for route in routes.from_hub {
-        outbound.push(Outbound { supervisor: supervise(route.name())?, route });
+        outbound.push(Outbound::new(supervise(route.name())?, route));
     }
     let reporter = reporter(&bridge, &names, probes.parts.clone())?;
 

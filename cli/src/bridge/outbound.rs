@@ -1,10 +1,12 @@
 //! A route from a pull service to an exchange. A message is acked only once the broker has confirmed it, so a crash at any point
 //! repeats messages with their ids, and loses none. The hub hands out one message of an ordering key at a time.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hub_storage::rabbitmq;
 use hub_storage::rabbitmq::bridge::{Publisher, Session};
 use hub_types::consumer::ReceivedBatch;
 use message_hub_client::{Answer, Call, Error, ExtendInput, NackInput, ReceiveInput, ReceivedMessage};
@@ -27,46 +29,72 @@ const RECEIVE: ReceiveInput =
     ReceiveInput { max: Some(100), lease_seconds: Some(LEASE_SECONDS), wait_seconds: Some(3) };
 
 pub(super) struct Outbound<'a> {
-    pub(super) route: OutboundRoute,
-    pub(super) supervisor: Supervisor<'a>,
+    route: OutboundRoute,
+    supervisor: Supervisor<'a>,
+    /// Whether the broker has closed a channel, and has confirmed nothing since. Each try uses a retry, so the route then takes one
+    /// message at a time.
+    is_probing: Cell<bool>,
+    /// Whether a worker has waited long for its confirms.
+    is_late: Cell<bool>,
 }
 
-impl Outbound<'_> {
+impl<'a> Outbound<'a> {
+    pub(super) const fn new(supervisor: Supervisor<'a>, route: OutboundRoute) -> Self {
+        Self { route, supervisor, is_probing: Cell::new(false), is_late: Cell::new(false) }
+    }
+
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let work = async |session: &Session| {
             session.find_exchange(&self.route.exchange).await?;
 
             // When one worker fails, the others finish their batches.
             let stop = self.supervisor.bridge.stop.child_token();
-            join_all((0..WORKERS).map(|_| self.work(session, &stop))).await.into_iter().collect()
+            let workers = if self.is_probing.get() { 1 } else { WORKERS };
+            join_all((0..workers).map(|_| self.work(session, &stop))).await.into_iter().collect()
         };
         self.supervisor.keep_connected(work).await
     }
 
     async fn work(&self, session: &Session, stop: &CancellationToken) -> Result<(), RouteError> {
         let _stops_others = stop.drop_guard_ref();
+        let is_probe = self.is_probing.get();
         let mut publisher = session.publisher().await?;
 
-        while !stop.is_cancelled() {
-            if !publisher.is_open() {
-                return Err(RouteError::Closed);
-            }
+        while !stop.is_cancelled() && publisher.is_open() && self.is_probing.get() == is_probe {
             let received =
                 if session.is_blocked() { Err(RouteError::Unconfirmed) } else { self.receive().await };
             match received {
+                // The route has failed during the poll. A release uses no retry.
+                Ok(messages) if self.is_probing.get() != is_probe || !publisher.is_open() => {
+                    self.release(&messages).await?
+                }
+                Ok(messages) if is_probe && messages.is_empty() => {}
                 Ok(messages) => {
                     self.forward(&mut publisher, &messages).await?;
-                    self.supervisor.record_success();
+                    if is_probe {
+                        self.is_probing.set(false);
+                    }
+                    if !self.is_late.get() && !self.is_probing.get() {
+                        self.supervisor.record_success();
+                    }
                 }
                 Err(error) => self.supervisor.back_off(error).await?,
             }
+        }
+        if stop.is_cancelled() || publisher.is_open() { Ok(()) } else { Err(RouteError::Closed) }
+    }
+
+    async fn release(&self, messages: &[ReceivedMessage<'_>]) -> Result<(), RouteError> {
+        for message in messages {
+            self.change_lease(message, "release", json!({"attempt": message.attempt})).await?;
         }
         Ok(())
     }
 
     async fn receive(&self) -> Result<Vec<ReceivedMessage<'static>>, RouteError> {
+        let input = if self.is_probing.get() { ReceiveInput { max: Some(1), ..RECEIVE } } else { RECEIVE };
         let call = Call::post(format!("/api/v1/services/{}/receive", self.route.service))
-            .json(json!(RECEIVE).to_string());
+            .json(json!(input).to_string());
         let wait = Duration::from_secs(RECEIVE.wait_seconds.unwrap_or_default().into());
         Ok(self
             .supervisor
@@ -84,12 +112,8 @@ impl Outbound<'_> {
         publisher: &mut Publisher,
         messages: &[ReceivedMessage<'_>],
     ) -> Result<(), RouteError> {
-        // The connection may have ended during the poll. A release uses no retry.
-        if !publisher.is_open() {
-            for message in messages {
-                self.change_lease(message, "release", json!({"attempt": message.attempt})).await?;
-            }
-            return Err(RouteError::Closed);
+        if messages.is_empty() {
+            return Ok(());
         }
 
         let (mut valid, mut publications, mut nacks) = (Vec::new(), Vec::new(), Vec::new());
@@ -107,6 +131,10 @@ impl Outbound<'_> {
             published = publisher.publish(&publications) => published,
             never = self.keep_leases(messages) => match never {},
         };
+        self.is_late.set(false);
+        if published.as_ref().is_err_and(rabbitmq::Error::is_channel_error) {
+            self.is_probing.set(true);
+        }
 
         let mut confirmed = Vec::new();
         for (index, message) in valid.into_iter().enumerate() {
@@ -139,6 +167,7 @@ impl Outbound<'_> {
     async fn keep_leases(&self, messages: &[ReceivedMessage<'_>]) -> Infallible {
         loop {
             sleep(EXTEND_INTERVAL).await;
+            self.is_late.set(true);
             self.supervisor.record_failure(&RouteError::Unconfirmed);
 
             for message in messages {

@@ -16,6 +16,9 @@ use crate::Failure;
 use crate::batch_policy::{DEFAULT_BACKOFF, backoff_for};
 use crate::daemon::{OnRefusedToken, is_token_refusal};
 
+/// After the broker has refused something, such as for a missing permission.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RouteError {
     #[error(transparent)]
@@ -32,6 +35,14 @@ pub(super) enum RouteError {
     Hub(#[from] Error),
     #[error("the hub's response does not match the request")]
     Mismatch,
+    #[error(
+        "the queue's first message has an id, a type or a header's name that is not UTF-8: move it away, and restart the bridge"
+    )]
+    Unreadable,
+    #[error(
+        "a message has the header x-stream-offset, and a bridge would miss messages of a stream: use a quorum or classic queue"
+    )]
+    Stream,
     #[error("the bridge stops")]
     Stopped,
 }
@@ -93,6 +104,12 @@ impl Supervisor<'_> {
             RouteError::Stopped => return Err(error),
             RouteError::Hub(refusal) if must_exit && is_token_refusal(refusal) => return Err(error),
             RouteError::Hub(Error::Refused(problem)) => backoff_for(problem),
+            // Each further try would count towards the delivery limit, until the queue drops the message.
+            RouteError::Unreadable | RouteError::Stream => loop {
+                self.monitor.health.record_failure(&format!("{}: stopped: {error}", self.monitor.name));
+                self.sleep(DEFAULT_BACKOFF).await?;
+            },
+            RouteError::Broker(error) if error.is_channel_error() => REFUSAL_BACKOFF,
             _ => DEFAULT_BACKOFF,
         };
 

@@ -9,6 +9,8 @@ use prometheus::IntGauge;
 use crate::output;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// How many different warnings are logged in that time.
+const MAX_LOGGED: usize = 4;
 
 pub(crate) struct Health {
     ready: IntGauge,
@@ -19,6 +21,8 @@ pub(crate) struct Health {
 struct LastingFailure {
     since: Instant,
     next_log: Instant,
+    /// The warnings of the current interval.
+    logged: Vec<String>,
 }
 
 impl Health {
@@ -49,9 +53,14 @@ impl Health {
 
         let now = source::instant();
         let mut failure = self.failure.lock();
-        let failure = failure.get_or_insert(LastingFailure { since: now, next_log: now });
+        let failure =
+            failure.get_or_insert_with(|| LastingFailure { since: now, next_log: now, logged: Vec::new() });
         if now >= failure.next_log {
             failure.next_log = now + LOG_INTERVAL;
+            failure.logged.clear();
+        }
+        if failure.logged.len() < MAX_LOGGED && !failure.logged.iter().any(|logged| logged == warning) {
+            failure.logged.push(warning.to_owned());
             output::note(&format!("warning: {}", output::one_line(warning)));
         }
     }

@@ -120,7 +120,7 @@ impl Error {
     }
 
     /// Whether the error ended only a channel, not the connection.
-    pub(super) fn is_channel_error(&self) -> bool {
+    pub fn is_channel_error(&self) -> bool {
         matches!(self, Self::Broker { source, .. } if source.is_amqp_soft_error())
     }
 
@@ -133,6 +133,11 @@ impl Error {
     pub(super) fn is_missing_queue(&self) -> bool {
         let Self::Broker { source, .. } = self else { return false };
         matches!(protocol_error(source), Some(AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND)))
+    }
+
+    /// Whether the client library could not read a frame.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Broker { source, .. } if matches!(source.kind(), ErrorKind::ParsingError(_)))
     }
 
     /// Whether another connection has declared the queue as exclusive.

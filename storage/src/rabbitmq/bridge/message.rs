@@ -7,6 +7,8 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use serde::Deserialize;
 
 const PERSISTENT: u8 = 2;
+/// All properties must fit into one frame, which a stack trace in a header may have filled.
+const MAX_ERROR_HEADER_BYTES: usize = 32 << 10;
 /// RabbitMQ reads these as further routing keys, and closes the channel if they are text.
 const ROUTING_HEADERS: [&str; 2] = ["CC", "BCC"];
 
@@ -52,8 +54,8 @@ pub struct AmqpMessage<'a> {
     pub correlation_id: Option<&'a str>,
     /// The headers whose values are text.
     pub headers: BTreeMap<&'a str, &'a str>,
-    /// Those whose values are whole numbers. They are only read.
-    pub numbers: BTreeMap<&'a str, i64>,
+    /// The others, each with its value if that is a whole number. They are only read.
+    pub other_headers: BTreeMap<&'a str, Option<i64>>,
     /// Its body.
     pub body: &'a [u8],
 }
@@ -66,6 +68,11 @@ impl Delivery {
     /// Whether an earlier consumer has had it.
     pub const fn is_redelivered(&self) -> bool {
         self.0.redelivered
+    }
+
+    /// Whether it comes from a stream, which does not remember what a consumer has acked.
+    pub fn is_from_stream(&self) -> bool {
+        self.0.properties.headers().as_ref().is_some_and(|headers| headers.contains_key("x-stream-offset"))
     }
 
     /// What it says.
@@ -82,7 +89,10 @@ impl Delivery {
             message_type,
             correlation_id,
             headers: headers().filter_map(|(name, value)| Some((name.as_str(), as_text(value)?))).collect(),
-            numbers: headers().filter_map(|(name, value)| Some((name.as_str(), as_number(value)?))).collect(),
+            other_headers: headers()
+                .filter(|(_, value)| as_text(value).is_none() && **value != AMQPValue::Void)
+                .map(|(name, value)| (name.as_str(), as_number(value)))
+                .collect(),
             body: &self.0.data,
         }
     }
@@ -94,6 +104,12 @@ impl Delivery {
         let mut headers = old.headers().as_ref().map(|headers| headers.inner().clone()).unwrap_or_default();
         headers.retain(|name, _| !ROUTING_HEADERS.contains(&name.as_str()));
         headers.insert("hub-error".into(), AMQPValue::LongString(reason.into()));
+        for value in headers.values_mut() {
+            if let Some(text) = as_text(value).filter(|text| text.len() > MAX_ERROR_HEADER_BYTES) {
+                let (start, _) = text.split_at(text.floor_char_boundary(MAX_ERROR_HEADER_BYTES));
+                *value = AMQPValue::LongString(start.into());
+            }
+        }
 
         // The routing key stands in for a missing type, and the copy has another one.
         let kind = old

@@ -45,6 +45,11 @@ impl Session {
         self.0.status().blocked()
     }
 
+    /// Whether it is still connected.
+    pub fn is_open(&self) -> bool {
+        self.0.status().connected()
+    }
+
     /// Closes it. The broker requeues what was not acked.
     pub async fn close(self) {
         connection::close(&self.0).await;
