@@ -32,6 +32,7 @@ fn full_request(now: Timestamp) -> MessageInput {
         check: Some(CheckInput { path: "/check".to_owned() }),
         check_after_seconds: Some(600),
         keep_reply: Some(true),
+        tenant: Some("Ada & Co".to_owned()),
         // These cannot be combined with `deliver_at`, `expires_at` and `check`.
         delay_seconds: None,
         ttl_seconds: None,
@@ -69,6 +70,7 @@ impl Expected {
             max_retries,
             ordering_key,
             keep_reply,
+            tenant,
             // No read shows these. The store suite checks what the hub keeps of them.
             idempotency_key: _,
             check: _,
@@ -83,7 +85,7 @@ impl Expected {
         let metadata: Value = serde_json::from_str(metadata.as_deref().context("no metadata")?)?;
         let delivered = json!({
             "sender_service": sender_service, "target_service": target_service, "message_type": message_type,
-            "content": content, "metadata": metadata, "ordering_key": ordering_key,
+            "content": content, "metadata": metadata, "ordering_key": ordering_key, "tenant": tenant,
         });
 
         let mut corrected = delivered.clone();
