@@ -18,7 +18,18 @@ env:
   CARGO_PROFILE_DEV_DEBUG: none
 
 jobs:
-  # The parts of .ci/run, each on a machine of its own.
+  # Not in the matrix below: it compiles nothing, and would save an empty cache.
+  docs:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: bash .ci/docs
+
+  # The other parts of .ci/run, each on a machine of its own.
   check:
     name: ${{ matrix.part }}
     runs-on: ubuntu-24.04

@@ -32,11 +32,8 @@ ELSEWHERE = {
     "stores",
     "tracing",
 }
-PAGES = sorted(
-    path.stem
-    for path in (ROOT / "docs").glob("*.md")
-    if "```sh" in path.read_text() and path.stem not in ELSEWHERE
-)
+MANUAL = [*ROOT.glob("docs/*.md"), *ROOT.glob("docs/reference/*.md")]
+PAGES = sorted({path.stem for path in MANUAL if "```sh" in path.read_text()} - ELSEWHERE)
 # Other tests run these, or they are not the hub's.
 FOREIGN = re.compile(
     r"(\(umask 077; )?(sudo|docker|helm|(until )?kubectl|scp|ssh|systemctl|bash|cd|df|du|timedatectl|kill"
@@ -120,9 +117,11 @@ def service() -> Iterator[None]:
 
 
 def commands(page: str) -> list[str]:
-    """The commands of a page, without those for the Compose file, which have a test of their own."""
-    path = ROOT / f"docs/{page}.md"
-    blocks = re.findall(r"^```sh\n(.*?)^```", path.read_text(), re.M | re.S)
+    """The commands of a guide, then of its reference page. Those for the Compose file have their own test."""
+    text = "".join(path.read_text() for path in MANUAL if path.stem == page)
+    # These need an SDK, so clients/tests/test_first_steps.py runs them.
+    text = re.sub(r"^## Example in (Python|TypeScript)\n.*?(?=^## )", "", text, flags=re.M | re.S)
+    blocks = re.findall(r"^```sh\n(.*?)^```", text, re.M | re.S)
     own = [block.replace("\\\n", " ") for block in blocks if not block.startswith("cd deploy/compose")]
     return [line for block in own for line in block.splitlines() if line.strip()]
 
