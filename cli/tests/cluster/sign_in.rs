@@ -1,4 +1,4 @@
-//! The settings that `docs/sign-in.md` shows for each identity provider, and tokens as these providers issue them.
+//! The settings that `docs/reference/sign-in.md` shows for each identity provider, and tokens as these providers issue them.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 
 use crate::support::{Http, TestNode};
 
-const PAGE: &str = include_str!("../../../docs/sign-in.md");
+const PAGE: &str = include_str!("../../../docs/reference/sign-in.md");
 
 /// A provider's heading in the page, and what its tokens say besides `iss`, `aud` and times, for the client with this id.
 type Tokens = (&'static str, fn(&str) -> Value);
