@@ -70,11 +70,6 @@ pub struct GroupOptions {
     /// Entries kept in the log behind the checkpoint, for followers that were briefly away; fewer when they are large
     /// ([`LogOptions::max_bytes`]).
     pub keep_entries: u64,
-    /// On the leader: the maximum number of log entries submitted but not yet applied; proposals that arrive meanwhile share
-    /// the next entry. On a follower: the maximum number of forwarded batches without an answer. With two, one is synced and
-    /// replicated while the other is applied. More would only make entries smaller, and each entry costs the same syncs,
-    /// calls and transactions.
-    pub entries_in_flight: usize,
     /// Maximum number of unanswered proposals in this node; more are refused as overloaded.
     pub max_pending: usize,
     /// Maximum total size of unanswered proposals, in bytes.
@@ -95,7 +90,6 @@ impl GroupOptions {
             profile: Profile::default(),
             checkpoint_every: 10_000,
             keep_entries: 10_000,
-            entries_in_flight: 2,
             max_pending: 32_768,
             max_pending_bytes: (128 << 20).into(),
             retry_indeterminate: true,

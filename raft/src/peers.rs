@@ -109,6 +109,9 @@ impl Peers {
         loop {
             let others = members().into_iter().filter(|node| *node != self.transport.node());
             self.probe_available(others.collect()).await;
+
+            let live = self.live();
+            self.transport.inner.round_trips.lock().retain(|node| live.contains(node));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -128,6 +131,7 @@ impl Peers {
     /// Whether the node answered, and can vote from now on.
     async fn poll(&self, node: NodeId) -> bool {
         let client = self.transport.inner.client(node);
+        let sent_at = self.transport.inner.clock.instant();
         let Ok(Ok(reply)) = tokio::time::timeout(REQUEST_TIMEOUT, client.status(pb::StatusRequest {})).await
         else {
             return false;
@@ -149,6 +153,7 @@ impl Peers {
             reply.groups.iter().filter(|group| group.leader != 0).map(|group| group.group.clone()).collect();
         let applied = reply.groups.into_iter().map(|group| (group.group, group.applied_index)).collect();
         let received_at = self.transport.inner.clock.instant();
+        self.transport.inner.round_trips.lock().record(node, received_at.saturating_duration_since(sent_at));
         let tls = reply.tls.parse().unwrap_or_default();
         self.transport.inner.record_tls_mode(node, tls);
         let trouble_from_proto = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };

@@ -1,6 +1,6 @@
 //! Collects proposals. The leader writes them as log entries, and every other node forwards them to the leader.
 //!
-//! A few entries may be in flight at once; proposals that arrive while all permits are taken share the next entry, so entries
+//! A few entries may be in flight at once; proposals that arrive while the [`Window`] is full share the next entry, so entries
 //! grow with the load. No proposal waits for an entry to fill, except commands for which
 //! [`can_wait`](hub_core::codec::Command::can_wait) is true: under light load, they share the entry, and its sync, with the next
 //! command.
@@ -9,20 +9,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hub_core::codec::encode_batch;
+use hub_core::codec::{Command as _, encode_batch};
 use hub_core::id::NodeId;
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{ProposeError, StateMachine, Submitted};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::core::Core;
 use super::proposal::{Proposal, ProposalOutcome, QueueItem};
 use super::proposal_queue::{Caller, ProposalQueue, split_by_caller};
+use super::window::{Permit, Window};
 use crate::type_config::{C, EntryBytes, LeaderId, OnComplete};
 
-/// While all permits are taken, abandoned proposals are removed from the queue at this interval.
+/// While the window is full, abandoned proposals are removed from the queue at this interval.
 const SHED_INTERVAL: Duration = Duration::from_millis(250);
 /// How long commands that can wait are held back, so that others can share their entry.
 const LINGER: Duration = Duration::from_millis(10);
@@ -36,8 +37,7 @@ pub(super) struct Batcher<M: StateMachine> {
     core: Arc<Core<M>>,
     items: mpsc::UnboundedReceiver<QueueItem<M::Command>>,
     queue: ProposalQueue<M::Command>,
-    /// One permit for each entry that may be in flight.
-    permits: Arc<Semaphore>,
+    window: Window,
 }
 
 /// Where proposals currently go.
@@ -49,8 +49,7 @@ enum Route {
 
 impl<M: StateMachine> Batcher<M> {
     pub(super) fn new(core: Arc<Core<M>>, items: mpsc::UnboundedReceiver<QueueItem<M::Command>>) -> Self {
-        let permits = Arc::new(Semaphore::new(core.options.entries_in_flight.max(1)));
-        Self { core, items, queue: ProposalQueue::new(), permits }
+        Self { core, items, queue: ProposalQueue::new(), window: Window::new() }
     }
 
     pub(super) async fn run(mut self) {
@@ -62,8 +61,8 @@ impl<M: StateMachine> Batcher<M> {
                 self.linger().await;
             }
 
-            // What arrives during the wait for a permit goes into the same entry.
-            let Some(permit) = self.acquire_permit().await else { return };
+            // What arrives during this wait goes into the same entry.
+            self.wait_for_window().await;
             while let Ok(item) = self.items.try_recv() {
                 self.queue.push(item);
             }
@@ -73,6 +72,8 @@ impl<M: StateMachine> Batcher<M> {
                 Route::Local(leader) => {
                     let (submitted, callers) = self.queue.take_entry(leader.term);
                     if !callers.is_empty() {
+                        let permit =
+                            self.window.begin(submitted.iter().map(|one| one.command.size_hint()).sum());
                         self.core.submit(submitted, callers, leader, Some(permit)).await;
                     }
                 }
@@ -80,12 +81,13 @@ impl<M: StateMachine> Batcher<M> {
                     self.queue.reject_leader_only(Some(leader));
                     let batch = self.queue.take_singles();
                     if !batch.is_empty() {
+                        let bytes = batch.iter().map(|one| one.submitted.command.size_hint()).sum();
+                        let permit = self.window.begin(bytes);
                         let core = Arc::clone(&self.core);
                         self.core.tasks.spawn(async move { core.forward(leader, batch, permit).await });
                     }
                 }
                 Route::NoLeader => {
-                    drop(permit);
                     self.queue.reject_leader_only(None);
                     self.reject_if_blocked();
                     self.wait_for_route(&mut leadership).await;
@@ -103,14 +105,16 @@ impl<M: StateMachine> Batcher<M> {
         }
     }
 
-    /// Waits for a permit to write an entry. This may take long, so abandoned proposals are removed meanwhile and do not pile
-    /// up.
-    async fn acquire_permit(&mut self) -> Option<OwnedSemaphorePermit> {
-        loop {
-            let free = Arc::clone(&self.permits).acquire_owned();
-            if let Ok(permit) = tokio::time::timeout(SHED_INTERVAL, free).await {
-                return permit.ok();
-            }
+    /// The time that a proposal spends on links: to the leader, and from there to a quorum, which is taken to be as far as from here.
+    fn round_trip(&self) -> Duration {
+        let leader = self.core.leadership.borrow().leader;
+        let trips = self.core.transport.inner.round_trips.lock();
+        leader.map_or(Duration::ZERO, |leader| trips.to(leader) + trips.to_quorum())
+    }
+
+    /// This may take long, so abandoned proposals are removed meanwhile and do not pile up.
+    async fn wait_for_window(&mut self) {
+        while tokio::time::timeout(SHED_INTERVAL, self.window.ready(self.round_trip())).await.is_err() {
             while let Ok(item) = self.items.try_recv() {
                 self.queue.push(item);
             }
@@ -197,7 +201,7 @@ struct InFlightEntry<M: StateMachine> {
     submitted: Vec<Submitted<M::Command>>,
     /// In the order of their commands.
     callers: Vec<Caller>,
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<Permit>,
 }
 
 impl<M: StateMachine> Core<M> {
@@ -222,7 +226,7 @@ impl<M: StateMachine> Core<M> {
         mut submitted: Vec<Submitted<M::Command>>,
         callers: Vec<Caller>,
         leader: LeaderId,
-        mut permit: Option<OwnedSemaphorePermit>,
+        mut permit: Option<Permit>,
     ) {
         if let Err(refusal) = self.write_first_command(leader).await {
             let in_flight = InFlightEntry { core: Arc::clone(self), submitted, callers, _permit: permit };

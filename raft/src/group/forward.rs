@@ -8,11 +8,11 @@ use hub_core::codec::Command;
 use hub_core::error::find_cause;
 use hub_core::id::NodeId;
 use hub_core::port::{ProposeError, StateMachine};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::batcher::retry_later;
 use super::core::Core;
 use super::proposal::{Proposal, ProposalOutcome};
+use super::window::Permit;
 use crate::proto as pb;
 
 /// Minimum timeout of a batch. Callers enforce their own deadlines.
@@ -24,7 +24,7 @@ impl<M: StateMachine> Core<M> {
         self: &Arc<Self>,
         leader: NodeId,
         batch: Vec<Proposal<M::Command>>,
-        permit: OwnedSemaphorePermit,
+        permit: Permit,
     ) {
         let now = self.clock.instant();
         let latest = batch.iter().map(|pending| pending.waiter.deadline).max().unwrap_or(now);

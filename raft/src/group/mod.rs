@@ -21,6 +21,7 @@ mod shutdown;
 mod stuck_follower_tests;
 mod transfer;
 mod vote_hold;
+mod window;
 
 pub(crate) use vote_hold::accept_log_loss;
 

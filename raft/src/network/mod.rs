@@ -15,6 +15,7 @@ mod incoming;
 mod invitation;
 mod key;
 mod repair;
+mod round_trips;
 mod server;
 mod stats;
 mod transport;

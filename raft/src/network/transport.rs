@@ -27,6 +27,7 @@ use super::headroom::HeadroomTracker;
 use super::incoming::{PeerIdentity, accept};
 use super::invitation::Invitation;
 use super::key::ClusterKey;
+use super::round_trips::RoundTrips;
 use super::server::{GroupEndpoint, JoinService, PeerService};
 use super::stats::StatsFn;
 use crate::proto::raft_server::RaftServer;
@@ -89,6 +90,7 @@ pub(crate) struct TransportInner {
     stats: Mutex<Option<StatsFn>>,
     replicas: Mutex<Option<Arc<dyn MessageReplicas>>>,
     pub(crate) headroom: HeadroomTracker,
+    pub(crate) round_trips: Mutex<RoundTrips>,
     /// This node is about to stop.
     pub(crate) leaving: AtomicBool,
     refusals: Mutex<HashMap<NodeId, (Refusal, Instant)>>,
@@ -148,6 +150,7 @@ impl TransportOptions {
             stats: Mutex::default(),
             replicas: Mutex::default(),
             headroom: HeadroomTracker::new(),
+            round_trips: Mutex::default(),
             leaving: AtomicBool::new(false),
             refusals: Mutex::default(),
             inviting: Mutex::default(),
