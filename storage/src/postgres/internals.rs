@@ -129,6 +129,7 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (claim::UNTRIED.to_owned(), "deliveries_due"),
         (promoter::statement(None, true), "deliveries_head"),
         (promoter::statement(None, true), "deliveries_behind"),
+        (settle::FINISH.clone(), "deliveries_behind"),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! Gives ordering keys their heads. Triggers mark each key that gains or loses a row (`sql/ordering_schema.sql`), so no writer
 //! locks a key. One task on each node processes the marks: after this node's keyed writes, and every second for those of nodes
-//! that died.
+//! that died. The statement that ends a delivered head promotes its successor itself, which saves a round trip.
 
 use std::time::{Duration, Instant};
 
@@ -29,9 +29,13 @@ pub(super) fn statement(publish_lease: Option<i64>, is_v0_4: bool) -> String {
     format!(
         include_str!("sql/promote.sql"),
         max_marks = MAX_MARKS,
-        publish_lease = publish_lease,
-        is_v0_4 = is_v0_4
+        promote_keys = promote_keys(&publish_lease, &is_v0_4.to_string())
     )
+}
+
+/// The part of a statement that makes the heads. The arguments are SQL expressions.
+pub(super) fn promote_keys(publish_lease: &str, is_v0_4: &str) -> String {
+    format!(include_str!("sql/promote_keys.sql"), publish_lease = publish_lease, is_v0_4 = is_v0_4)
 }
 
 /// Waits until the keys of a committed write have their heads. That write must not time out because of this, so it waits for

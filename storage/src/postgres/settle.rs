@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use hub_core::control::Formats;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
@@ -14,6 +15,7 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use uuid::Uuid;
 
+use super::dispatch::{self, QueuedMessage};
 use super::error::PgError;
 use super::inner::Inner;
 use super::load::Load;
@@ -28,8 +30,10 @@ use super::{promoter, row};
 const FIRST_ATTEMPT_ARRAY: usize = 10;
 
 pub(super) static FINISH: LazyLock<String> = LazyLock::new(|| {
+    let next = attempts::COLUMNS.end(FIRST_ATTEMPT_ARRAY);
     format!(
         include_str!("sql/finish.sql"),
+        promote_keys = promoter::promote_keys(&format!("${next}"), &format!("${}::bool", next + 1)),
         attempt_arrays = attempts::COLUMNS.arrays(FIRST_ATTEMPT_ARRAY),
         attempt_inputs = attempts::COLUMNS.qualified("i"),
         attempt_values = attempts::COLUMNS.values("r"),
@@ -110,13 +114,15 @@ fn final_state(outcome: &SettleOutcome) -> Option<(&'static str, Option<&'static
 }
 
 /// The statement for messages that reach their final state.
-fn finish_query(settlements: &[&Settlement], shard: i64, charset: Charset) -> PgQuery {
+fn finish_query(inner: &Inner, settlements: &[&Settlement], shard: i64, charset: Charset) -> PgQuery {
     let query = settle_query(FINISH.as_str(), settlements, shard, charset)
         .bind(array(settlements, |settlement| final_state(&settlement.outcome).map(|(status, _)| status)))
         .bind(array(settlements, |settlement| {
             final_state(&settlement.outcome).and_then(|(_, reason)| reason)
         }));
     attempts::bind(query, &attempt_rows(settlements, charset))
+        .bind(dispatch::publish_lease(inner))
+        .bind(inner.supports(Formats::V0_4))
 }
 
 /// The statement for messages that wait again. `unused`: the claim of each settlement if they are released unused, else empty.
@@ -196,8 +202,16 @@ async fn settle_chunk(
         if written.is_empty() { error } else { StoreError::Unknown(error.to_string()) }
     };
     if !ends.is_empty() {
-        let query = |shard, charset| finish_query(&ends, shard, charset);
-        written = write_results(inner, deadline, &mut indeterminate, query).await?;
+        let query = |shard, charset| finish_query(inner, &ends, shard, charset);
+        let mut heads = Vec::new();
+        for row in write_results(inner, deadline, &mut indeterminate, query).await? {
+            match row::get::<Option<i64>>(&row, "wait")? {
+                Some(_) => heads.push(QueuedMessage::read(&row)?),
+                None => written.push(row),
+            }
+        }
+
+        dispatch::dispatch(inner, heads, deadline).await;
         publish_consumer_dead_letters(inner, &written)?;
         on_ended(inner, &written, deadline).await?;
     }

@@ -113,6 +113,8 @@ struct State {
     claim_requests: HashMap<RequestId, ClaimRequest>,
     due: BTreeSet<ServiceName>,
     next_due: Option<Timestamp>,
+    /// The topics with a publication in an entry that was stamped since the last batch was applied.
+    announced: BTreeSet<ServiceName>,
 }
 
 impl Feed {
@@ -168,6 +170,7 @@ impl Feed {
         let mut free = Vec::new();
         {
             let mut state = self.state.lock();
+            state.announced.clear();
             for claimed in effects.claimed {
                 state.on_inserted(claimed, &mut free);
             }
@@ -311,12 +314,30 @@ impl Feed {
         insert.extra_headroom = are_all_light && (Formats::V0_2..Formats::V0_5).contains(&formats);
     }
 
+    /// Wakes the fan-out before a publication is committed. Its request for a lease then follows in the next entry, and both share
+    /// a round trip. If the publication is refused, that request finds nothing.
+    fn announce(&self, topic: &ServiceName) {
+        let is_new = self.state.lock().announced.insert(topic.clone());
+        if is_new && let Some(listener) = self.listener.get() {
+            listener.on_due(topic);
+        }
+    }
+
+    /// Whether a publication for this target was [announced](Self::announce). True only once for each announcement.
+    pub(super) fn take_announcement(&self, target: &ServiceName) -> bool {
+        self.state.lock().announced.remove(target)
+    }
+
     fn stamp_one(&self, term: u64, now: Timestamp, formats: Formats, item: &mut Item) {
         let message = &item.message;
         (item.claim, item.virtual_time) = (None, None);
         if !message.may_start(now) || self.state.lock().reserved.contains_key(&message.id) {
             return;
         }
+        if message.extras.as_ref().is_some_and(|extras| extras.topic_as_of.is_some()) {
+            self.announce(&message.target);
+        }
+
         // Only the state machine knows whether a message is the head of its key.
         let lease =
             message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target, message.bytes()));

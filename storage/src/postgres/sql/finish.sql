@@ -1,4 +1,5 @@
 -- Ends messages that need no further attempt, each only while its claim is valid.
+-- Returns a row for each of them, and one with `wait` for each new head of an ordering key.
 -- $1 is the shard of the counters. For the names in braces, see `tables`.
 WITH moment AS MATERIALIZED (SELECT hub_now() AS now),
 input AS MATERIALIZED (
@@ -44,5 +45,14 @@ counted AS (
     ON CONFLICT (target, slot) DO UPDATE SET depth = b.depth + excluded.depth,
         bytes = b.bytes + excluded.bytes, in_flight = b.in_flight + excluded.in_flight, delivered_total = b.delivered_total + excluded.delivered_total,
         dead_letters = b.dead_letters + excluded.dead_letters, touched_at = excluded.touched_at
-)
-SELECT g.id, g.attempt AS number, g.target, g.bytes, g.owner, g.reason, g.ordering_key IS NOT NULL AS has_ordering_key FROM gone g
+),
+-- This needs no lock against `promote.sql`, which sees either the old head of a key or the new one. A dead letter may lock its key,
+-- which this statement would not see.
+headless AS MATERIALIZED (
+    SELECT g.target, g.ordering_key FROM gone g WHERE g.ordering_key IS NOT NULL AND g.status = 'delivered'
+),
+{promote_keys}
+SELECT g.id, g.target, NULL AS priority, NULL AS wait, g.attempt AS number, g.bytes, g.owner, g.reason,
+    g.ordering_key IS NOT NULL AS has_ordering_key FROM gone g
+UNION ALL
+SELECT p.id, p.target, p.priority, p.wait, NULL, NULL, NULL, NULL, NULL FROM promoted p

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use hub_core::control::Formats;
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
-use hub_core::port::{BacklogLimits, Claimed, QueueSignal, Stamper, Submitted};
+use hub_core::port::{BacklogLimits, Claimed, QueueSignal, Stamper, StoreListener, Submitted};
 use hub_core::time::Timestamp;
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -453,4 +453,35 @@ fn a_slot_that_is_not_given_back_is_noticed() {
     let steps = [Step::Propose(1), Step::Abandon, Step::Poll];
     assert_eq!(run(&steps, false), Ok(()));
     assert!(run(&steps, true).is_err());
+}
+
+#[derive(Default)]
+struct DueTargets(parking_lot::Mutex<Vec<ServiceName>>);
+
+impl StoreListener for DueTargets {
+    fn on_due(&self, target: &ServiceName) {
+        self.0.lock().push(target.clone());
+    }
+
+    fn on_ended(&self, _: &[MessageId]) {}
+}
+
+#[test]
+fn only_a_publication_wakes_its_consumer_before_it_is_applied() {
+    let feed = Feed::new(ME, Arc::<TestSlots>::default());
+    let due = Arc::new(DueTargets::default());
+    feed.listen(due.clone());
+    let mut publication = item(2);
+    publication.message.extras_mut().topic_as_of = Some(NOW);
+
+    stamped(&feed, 1, item(1));
+    assert!(!feed.take_announcement(&target()));
+
+    stamped(&feed, 1, publication.clone());
+    assert_eq!(*due.0.lock(), [target()]);
+    assert!(feed.take_announcement(&target()));
+    assert!(!feed.take_announcement(&target()), "a second take would find nothing");
+
+    feed.publish(rejected(1, &stamped(&feed, 1, publication)));
+    assert!(!feed.take_announcement(&target()), "the applied state says what is due");
 }

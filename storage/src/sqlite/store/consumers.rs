@@ -20,7 +20,7 @@ impl Store {
     /// Whether the target may have a due message. Asks the leader only if this node's copy has none.
     async fn has_due(&self, target: &ServiceName, deadline: Instant) -> Result<bool, StoreError> {
         let ports = &self.inner.ports;
-        if ports.reader.has_due(target, ports.clock.now()).await? {
+        if ports.feed.take_announcement(target) || ports.reader.has_due(target, ports.clock.now()).await? {
             return Ok(true);
         }
         ports.replicator.read_barrier(deadline).await.map_err(read_error)?;

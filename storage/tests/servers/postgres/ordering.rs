@@ -115,3 +115,19 @@ async fn a_key_keeps_its_order_in_a_copy_of_the_database_without_sequences() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_statement_that_ends_a_delivered_head_promotes_only_the_next_message() {
+    let db = TestDatabase::migrated().await;
+    let node = Node::start(&db.url, 1);
+    let [first, second, third] = [send(&node).await, send(&node).await, send(&node).await];
+
+    // Without marks, the promoter does nothing.
+    db.connect().await.execute("DROP TRIGGER deliveries_mark_delete ON deliveries").await.unwrap();
+    assert_eq!(db.query_i64("SELECT count(*) FROM key_marks").await, 0);
+
+    for expected in [first, second, third] {
+        deliver_head(&node, expected).await;
+    }
+    node.stop().await;
+}
