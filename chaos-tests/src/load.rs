@@ -113,10 +113,12 @@ impl Shared {
                 _ => None,
             };
             let target = self.targets.get(number % self.targets.len().max(1)).map_or("", String::as_str);
+            // The built-in store compresses the long ones.
+            let filler = "x".repeat(if number.is_multiple_of(3) { 600 } else { 100 });
             let mut body = json!({
                 "target_service": target,
                 "message_type": "chaos.load",
-                "content": { "number": number, "filler": "x".repeat(100) },
+                "content": { "number": number, "filler": filler },
             });
             if let (Some(delay), Some(fields)) = (delay, body.as_object_mut()) {
                 fields.insert("delay_seconds".to_owned(), delay.into());

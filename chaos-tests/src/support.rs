@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -23,6 +25,13 @@ pub const LOAD_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Two services at one receiver.
 pub const TARGETS: [&str; 2] = ["target-a", "target-b"];
+
+/// Text that needs no escapes in JSON, and that fills logs and disks with its full size.
+#[must_use]
+pub fn incompressible_text(bytes: usize) -> String {
+    let ascii = SmallRng::seed_from_u64(0).random_iter::<u8>().map(|byte| char::from(byte >> 1));
+    ascii.filter(|symbol| symbol.is_ascii_graphic() && !matches!(symbol, '"' | '\\')).take(bytes).collect()
+}
 
 /// Registers [`TARGETS`] at a new receiver.
 pub async fn receiver(cluster: &Cluster, delay: Duration) -> anyhow::Result<Receiver> {
@@ -172,7 +181,7 @@ pub async fn send_megabyte(
     key: &str,
 ) -> anyhow::Result<String> {
     let url = cluster.urls()?.get(node).cloned().context("no such node")?;
-    let content = "x".repeat(1_000_000);
+    let content = incompressible_text(1_000_000);
     let body = format!(
         r#"{{"target_service":"{target}","message_type":"chaos.large","idempotency_key":"{key}","content":"{content}"}}"#
     );

@@ -22,7 +22,12 @@ pub trait Command: Clone + std::fmt::Debug + Send + Sync + Sized + 'static {
     fn encode(&self) -> Envelope;
     /// Decodes every version ever released. `Decoded::Ignorable` for what this node may skip.
     fn decode(envelope: Envelope) -> Result<Decoded<Self>, CodecError>;
-    /// Approximate size in bytes, used to split batches.
+    /// Approximate size of the command in an envelope, without decoding it. A compressed one is larger than its body.
+    fn decoded_size(envelope: &Envelope) -> usize {
+        envelope.body.len()
+    }
+
+    /// Approximate size in bytes without compression, used to split batches.
     fn size_hint(&self) -> usize {
         256
     }
@@ -218,6 +223,13 @@ pub fn encode_batch<C: Command>(now: Timestamp, commands: &[Submitted<C>]) -> By
         submitted.command.encode().write(submitted.request, &mut out);
     }
     out.freeze()
+}
+
+/// Approximate size of an entry once it is decoded. What is unreadable does not count: [`decode_batch`] reports it.
+pub fn decoded_batch_size<C: Command>(mut bytes: Bytes) -> usize {
+    std::iter::from_fn(|| Envelope::read(&mut bytes).ok())
+        .map(|(_, envelope)| ENVELOPE_HEADER_LEN + C::decoded_size(&envelope))
+        .sum()
 }
 
 /// Decodes an entry.

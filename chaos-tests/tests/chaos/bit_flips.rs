@@ -12,7 +12,7 @@ use anyhow::Context;
 use hub_chaos_tests::client::ApiResponse;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::{Expectation, Ledger};
-use hub_chaos_tests::support::{TARGETS, delivered, nothing_is_lost, receiver};
+use hub_chaos_tests::support::{TARGETS, delivered, incompressible_text, nothing_is_lost, receiver};
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::json;
 
@@ -86,9 +86,12 @@ async fn send(
     contents: &mut Contents,
 ) -> anyhow::Result<()> {
     let urls = cluster.urls()?;
+    let noise = incompressible_text(length);
     let mut accepted = 0;
     for url in urls.iter().cycle().take(count * urls.len()) {
-        let content = format!("{},", contents.len()).repeat(length / 5);
+        // Every other message is compressed, to about `length` bytes.
+        let padding = if contents.len().is_multiple_of(2) { length.max(600) } else { 0 };
+        let content = format!("{},{noise}{}", contents.len(), " ".repeat(padding));
         let body = json!({
             "target_service": TARGETS[0], "message_type": "chaos.bits", "content": content, "delay_seconds": DELAY_S,
         });

@@ -11,7 +11,9 @@ use hub_chaos_tests::ledger::{Expectation, Ledger};
 use hub_chaos_tests::load::Load;
 use hub_chaos_tests::power::{self, Unsynced};
 use hub_chaos_tests::receiver::Receiver;
-use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, accepted, finish_and_verify, receiver};
+use hub_chaos_tests::support::{
+    DELIVERY_TIMEOUT, TARGETS, accepted, finish_and_verify, incompressible_text, receiver,
+};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::json;
@@ -138,8 +140,7 @@ struct DeliveryTracker<'a> {
 impl DeliveryTracker<'_> {
     async fn deliver_one(&mut self, bytes: usize) -> anyhow::Result<()> {
         let [target, _] = TARGETS;
-        let body =
-            json!({ "target_service": target, "message_type": "chaos.one", "content": "x".repeat(bytes) });
+        let body = json!({ "target_service": target, "message_type": "chaos.one", "content": incompressible_text(bytes) });
         let id = self.client.post(&self.url, &body).await?.success()?.text("id")?.to_owned();
         self.ledger.set_expectation(&id, Expectation::Arrives);
         wait::until("the message is delivered", DELIVERY_TIMEOUT, async || {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::{StreamExt, stream};
 use hub_chaos_tests::ledger::{Expectation, Ledger};
-use hub_chaos_tests::support::{TARGETS, delivered, receiver};
+use hub_chaos_tests::support::{TARGETS, delivered, incompressible_text, receiver};
 use hub_chaos_tests::{scenario, sizes, volume};
 
 /// Bytes of a message.
@@ -25,13 +25,13 @@ fn more_than_a_volume_holds_passes_through_it() -> anyhow::Result<()> {
         let receiver = receiver(&cluster, Duration::ZERO).await?;
         let ledger = Ledger::default();
         let url = cluster.urls()?.remove(0);
-        let sends = stream::iter(0..count).map(|number| {
+        let content = &incompressible_text(MESSAGE_SIZE);
+        let sends = stream::iter(0..count).map(|_| {
             let client = &cluster.client;
             let url = &url;
             let ledger = &ledger;
             async move {
                 tokio::time::sleep(PACE).await;
-                let content = format!("{number:09}").repeat(MESSAGE_SIZE / 9);
                 let target = TARGETS[0];
                 let body = format!(
                     r#"{{"target_service":"{target}","message_type":"chaos.large","content":"{content}"}}"#

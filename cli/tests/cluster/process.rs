@@ -639,7 +639,7 @@ fn a_disk_that_fails_ends_it_at_once_with_a_code() -> anyhow::Result<()> {
         post(&address, "/api/v1/services/register", &service).is_some_and(|answer| answer.contains(" 201"))
     });
     ensure!(registered, "the service was not registered");
-    let content = "x".repeat(100_000);
+    let content = hub_devtools::bench::incompressible_text(100_000);
     let message = format!(
         r#"{{"sender_service":"t","target_service":"silent","message_type":"t.made","content":"{content}"}}"#
     );

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
+import random
 import shutil
 import signal
 import sqlite3
@@ -203,7 +205,8 @@ def test_a_follower_that_cannot_store_its_snapshot(tmp_path: Path) -> None:
         (follower.data / "messages" / "copies").rmdir()
 
         message = {"sender_service": "shop", "target_service": "search", "message_type": "large"}
-        body = json.dumps({**message, "content": "x" * 1_000_000}).encode()
+        incompressible = base64.b85encode(random.Random(0).randbytes(800_000)).decode()
+        body = json.dumps({**message, "content": incompressible}).encode()
         url = f"http://{leader.rest}/api/v1/messages"
         request = urllib.request.Request(url, body, {"Content-Type": "application/json"})
         for _ in range(120):

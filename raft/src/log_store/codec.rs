@@ -64,7 +64,7 @@ impl From<DiskVote> for Vote {
 pub(super) struct DiskPayload(pub(super) Payload);
 
 /// Approximate size of an entry on the wire and in memory, in bytes.
-pub(crate) fn payload_bytes(payload: &Payload) -> usize {
+pub(super) fn payload_bytes(payload: &Payload) -> usize {
     match payload {
         Payload::Normal(EntryBytes(bytes)) => bytes.len(),
         Payload::Blank | Payload::Membership(_) => 64,

@@ -23,7 +23,6 @@ use super::encoded::{ApplyError, ApplyOutput, EncodedEntry, EncodedMachine};
 use super::mark::{mark_from_meta, read_mark};
 use super::snapshot::{SnapshotSource, TempSnapshot, reset_snapshot_dir};
 use crate::failure::FirstFault;
-use crate::log_store::payload_bytes;
 use crate::metrics::GroupMetrics;
 use crate::proto::state_to_proto;
 use crate::stall::StallDetector;
@@ -121,6 +120,14 @@ impl Adapter {
         Ok(())
     }
 
+    /// Batches are bounded by this size, because a megabyte of compressed entries can hold gigabytes.
+    fn decoded_size(&mut self, payload: &Payload) -> usize {
+        match payload {
+            Payload::Normal(EntryBytes(bytes)) => self.machine.get().decoded_size(bytes.clone()),
+            Payload::Blank | Payload::Membership(_) => 0,
+        }
+    }
+
     /// Converts an entry for the machine. A membership change takes effect here.
     fn convert_entry(&mut self, entry: type_config::Entry, wants_replies: bool) -> EncodedEntry {
         let index = entry.log_id.index();
@@ -208,7 +215,7 @@ impl RaftStateMachine<C> for Adapter {
             };
 
             let mut max_bytes = MAX_APPLY_BYTES;
-            let mut bytes = payload_bytes(&first.0.payload);
+            let mut bytes = self.decoded_size(&first.0.payload);
             let mut batch = vec![first];
             while batch.len() < MAX_APPLY_COMMANDS && bytes < max_bytes {
                 let Some(Some(next)) = entries.next().now_or_never() else { break };
@@ -217,7 +224,7 @@ impl RaftStateMachine<C> for Adapter {
                 if batch.len() == 1 {
                     max_bytes = max_bytes.min(self.machine.get().max_batch_bytes().await);
                 }
-                bytes += payload_bytes(&next.0.payload);
+                bytes += self.decoded_size(&next.0.payload);
                 if bytes > max_bytes {
                     carried = Some(next);
                     break;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hub_core::codec::{CodecError, Reply, decode_batch};
+use hub_core::codec::{CodecError, Reply, decode_batch, decoded_batch_size};
 use hub_core::port::{
     AppliedMark, Checkpoint, Entry, PendingSnapshot, SnapshotFile, StateMachine, StateMachineError,
 };
@@ -45,6 +45,7 @@ pub(crate) enum ApplyError {
 pub(crate) trait EncodedMachine: Send {
     fn applied(&self) -> AppliedMark;
     fn max_batch_bytes(&mut self) -> BoxFuture<'_, usize>;
+    fn decoded_size(&self, commands: Bytes) -> usize;
     fn apply(
         &mut self,
         entries: Vec<EncodedEntry>,
@@ -125,6 +126,10 @@ impl<M: StateMachine> EncodedMachine for Encoded<M> {
 
     fn max_batch_bytes(&mut self) -> BoxFuture<'_, usize> {
         self.0.max_batch_bytes().boxed()
+    }
+
+    fn decoded_size(&self, commands: Bytes) -> usize {
+        decoded_batch_size::<M::Command>(commands)
     }
 
     fn apply(

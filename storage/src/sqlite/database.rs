@@ -21,16 +21,18 @@ const MIGRATIONS: [&str; 4] = [
 /// Additions that `user_version` does not count. Each file says why.
 const CREATE_RETRY_INDEX: &str = include_str!("../../../migrations/sqlite/retry_index.sql");
 const CREATE_KEY_LOCKS: &str = include_str!("../../../migrations/sqlite/key_locks.sql");
+const CREATE_COMPRESSED_CONTENTS: &str = include_str!("../../../migrations/sqlite/compressed_contents.sql");
 const ADD_TWIN_COLUMN: &str = include_str!("../../../migrations/sqlite/idempotency_twin.sql");
 const ADD_V0_3_SCHEMA: &str = include_str!("../../../migrations/sqlite/v0_3.sql");
 
 /// The `user_version` of a database that may hold data of version 0.3, so that earlier versions refuse it instead of dropping
 /// that data. No migration leads to it.
-const V0_3_VERSION: usize = 5;
-const MARK_V0_3: &str = "PRAGMA user_version = 5";
+pub(super) const V0_3_VERSION: usize = 5;
 /// The same for version 0.4, and the migration that leads to it.
 const V0_4_VERSION: usize = 6;
 const ADD_V0_4_SCHEMA: &str = include_str!("../../../migrations/sqlite/0006_retention.sql");
+/// The same for compressed content. Such a database has the tables of version 0.4.
+pub(super) const V0_5_VERSION: usize = 7;
 
 /// Maximum size for a full check at start, which reads every page and compares every index with its table. Larger files are
 /// checked while the node runs ([`super::Reader`]), so that a start does not take minutes.
@@ -122,9 +124,9 @@ async fn schema_version(connection: &mut SqliteConnection) -> Result<usize, DbEr
         return Err(DbError::Corrupt("the file is not a message store of message-hub".to_owned()));
     }
     match usize::try_from(version) {
-        Ok(version) if (1..=V0_4_VERSION).contains(&version) => Ok(version),
+        Ok(version) if (1..=V0_5_VERSION).contains(&version) => Ok(version),
         _ => Err(DbError::Corrupt(format!(
-            "its schema is version {version}, this message-hub knows up to {V0_4_VERSION}; upgrade this node"
+            "its schema is version {version}, this message-hub knows up to {V0_5_VERSION}; upgrade this node"
         ))),
     }
 }
@@ -144,8 +146,9 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
     }
 
     // These are no migrations, because an earlier version, which refuses a newer schema, must still be able to open the file.
-    sqlx::raw_sql(CREATE_RETRY_INDEX).execute(&mut *connection).await.map_err(DbError::sql(during))?;
-    sqlx::raw_sql(CREATE_KEY_LOCKS).execute(&mut *connection).await.map_err(DbError::sql(during))?;
+    for addition in [CREATE_RETRY_INDEX, CREATE_KEY_LOCKS, CREATE_COMPRESSED_CONTENTS] {
+        sqlx::raw_sql(addition).execute(&mut *connection).await.map_err(DbError::sql(during))?;
+    }
 
     let twins =
         pragma(connection, "SELECT count(*) FROM pragma_table_info('idempotency') WHERE name = 'twin'");
@@ -163,13 +166,15 @@ async fn migrate(connection: &mut SqliteConnection) -> Result<(), DbError> {
     Ok(())
 }
 
-/// Marks the database, in the caller's transaction, as one that earlier versions than 0.3 must not open.
-pub(super) async fn mark_v0_3(connection: &mut SqliteConnection) -> Result<(), DbError> {
-    if schema_version(connection).await? >= V0_3_VERSION {
+/// Raises the `user_version` in the caller's transaction, so that programs which do not know that version refuse the database.
+pub(super) async fn raise_version(connection: &mut SqliteConnection, version: usize) -> Result<(), DbError> {
+    if schema_version(connection).await? >= version {
         return Ok(());
     }
 
-    let marked = sqlx::raw_sql(MARK_V0_3).execute(connection).await;
+    let marked = sqlx::raw_sql(sqlx::AssertSqlSafe(format!("PRAGMA user_version = {version}")))
+        .execute(connection)
+        .await;
     marked.map(drop).map_err(DbError::sql("marking the version of the database"))
 }
 

@@ -16,7 +16,7 @@ use super::column;
 use super::error::DbError;
 use super::repair::check_deliveries;
 use super::table::backlog::{self, Counters};
-use super::table::messages::SIZE;
+use super::table::messages;
 
 /// The columns are those of [`backlog::read`]. The totals cannot be counted.
 const COUNT_ROWS: &str = "SELECT c.target AS target, sum(c.depth) AS depth, sum(c.bytes) AS bytes, \
@@ -36,8 +36,9 @@ const COUNT_DEAD_LETTERS: &str = "SELECT m.target_service AS target_service, cou
 static CORRECT_SIZES: LazyLock<String> = LazyLock::new(|| {
     format!(
         "UPDATE deliveries SET bytes = s.bytes FROM \
-         (SELECT d.id, {SIZE} AS bytes FROM deliveries d JOIN messages m ON m.seq = d.seq WHERE d.target = ?1) s \
-         WHERE deliveries.id = s.id AND deliveries.bytes <> s.bytes"
+         (SELECT d.id, {size} AS bytes FROM deliveries d JOIN messages m ON m.seq = d.seq WHERE d.target = ?1) s \
+         WHERE deliveries.id = s.id AND deliveries.bytes <> s.bytes",
+        size = messages::size()
     )
 });
 

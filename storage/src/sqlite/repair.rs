@@ -20,7 +20,7 @@ use super::error::DbError;
 use super::folder::DatabaseFolder;
 use super::table::deliveries::{self, DeliveryRow, TargetKey};
 use super::table::key_locks::{self, KeyLock};
-use super::table::messages::{self, SIZE, readable_id};
+use super::table::messages::{self, readable_id};
 use super::table::{self, backlog};
 
 const DURING: &str = "repairing the database";
@@ -38,9 +38,10 @@ const SELECT_ORIGINAL_ID: &str = "SELECT m.id AS id FROM messages m WHERE m.seq 
 fn select_open_messages(condition: &str) -> String {
     format!(
         "SELECT {}, max(m.attempt, coalesce((SELECT max(a.number) FROM attempts a WHERE a.id = m.id), 0)) AS attempt, \
-         {SIZE} AS bytes, m.ordering_key AS ordering_key FROM messages m \
+         {size} AS bytes, m.ordering_key AS ordering_key FROM messages m \
          WHERE m.status IN ('pending', 'held') AND NOT EXISTS (SELECT 1 FROM held h WHERE h.id = m.id) AND {condition}",
-        messages::select_scheduling()
+        messages::select_scheduling(),
+        size = messages::size()
     )
 }
 
@@ -62,8 +63,9 @@ static SELECT_WITHOUT_DELIVERY: LazyLock<String> = LazyLock::new(|| {
 
 static SELECT_DEAD_HEADS: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT m.id, m.target_service, m.ordering_key, m.processed_at, m.expires_at, {SIZE} AS bytes FROM messages m \
-         WHERE m.status = 'dead_letter' AND m.too_old_at = ?1 AND m.ordering_key IS NOT NULL AND coalesce(m.expires_at > ?2, 1)"
+        "SELECT m.id, m.target_service, m.ordering_key, m.processed_at, m.expires_at, {size} AS bytes FROM messages m \
+         WHERE m.status = 'dead_letter' AND m.too_old_at = ?1 AND m.ordering_key IS NOT NULL AND coalesce(m.expires_at > ?2, 1)",
+        size = messages::size()
     )
 });
 

@@ -1,5 +1,6 @@
 //! Crashes and copies: the data on disk is either intact, or reported as damaged.
 
+mod compression;
 mod correlation;
 mod damage;
 mod erasure;
@@ -131,6 +132,13 @@ async fn existing_messages(
         messages.extend(machine.reader().record(id(index)).await?.map(|record| record.message));
     }
     Ok(messages)
+}
+
+/// The contents of all files in a folder.
+fn all_bytes(folder: &Path) -> Vec<u8> {
+    let files = std::fs::read_dir(folder).unwrap();
+    // The last connection to close deletes the write-ahead log.
+    files.filter_map(|file| std::fs::read(file.unwrap().path()).ok()).flatten().collect()
 }
 
 fn file_names(folder: &Path) -> Vec<String> {

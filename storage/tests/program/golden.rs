@@ -23,7 +23,7 @@ use hub_storage::sqlite::command::{
     ArchiveEntry, ClaimDue, ClaimOne, GrantedClaim, HoldDecision, Insert, Item, PruneArchive, PruneAudit,
     Sweep, TrimHistory,
 };
-use hub_storage::sqlite::{Command, Reply};
+use hub_storage::sqlite::{Command, CompressedContent, Reply};
 use uuid::Uuid;
 
 fn id(number: u128) -> MessageId {
@@ -180,6 +180,15 @@ fn with_held_copy() -> Insert {
     insert
 }
 
+fn with_compressed_content() -> Insert {
+    // Written out, because another version of zstd may make another frame.
+    let frame = Bytes::from_static(b"\x28\xb5\x2f\xfd\x60\x00\x01\x03\x10\x001");
+    let mut insert = with_own_limits();
+    insert.items[1].message.content = "1".repeat(512).into();
+    insert.items[1].compressed = Some(CompressedContent { original_bytes: 512, frame });
+    insert
+}
+
 fn settlements_v2() -> Vec<Settlement> {
     let mut all = settlements();
     all[0].urgent = true;
@@ -263,6 +272,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("record_copy", Command::RecordCopy { publication: id(1), subscriber: "stock".parse().unwrap() }),
         ("insert_held_copy", Command::Insert(with_held_copy())),
         ("insert_v6", Command::Insert(with_own_limits())),
+        ("insert_v7", Command::Insert(with_compressed_content())),
         ("extend_leases", Command::ExtendLeases(Duration::from_secs(10))),
         (
             "ack_v2",
@@ -359,6 +369,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 fn golden(name: &str) -> Bytes {
     // Each is in the folder of the version that added it.
     let release = match name {
+        "claim_next_v2" | "claim_v3" | "insert_v6" | "insert_v7" | "inserted_scheduled_full" => "0.5.0",
         "claim_next" | "set_key_retention" | "trim_history" => "0.4.0",
         "ack"
         | "acked"

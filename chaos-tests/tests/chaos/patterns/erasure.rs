@@ -1,5 +1,6 @@
 //! After an erasure and `raft.log_age`, a customer's text is in no response, no new backup, no file and no row.
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::{program, scenario, wait};
 use hub_test_servers::{Kind, Server};
 use hyper::Method;
+use memchr::memmem;
 use serde_json::{Value, json};
 
 use super::api::{Api, message_path};
@@ -18,7 +20,9 @@ const OTHER: &str = "Charles-Babbage-1791";
 const FILES_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn message(customer: &str, text: &str) -> Value {
-    json!({ "message_type": "t", "content": text, "metadata": { "correlation_id": customer, "name": text } })
+    // Long enough to be compressed.
+    let content = text.repeat(40);
+    json!({ "message_type": "t", "content": content, "metadata": { "correlation_id": customer, "name": text } })
 }
 
 async fn send(api: &Api, mut body: Value, (field, target): (&str, &str)) -> anyhow::Result<Value> {
@@ -113,14 +117,22 @@ async fn erase_a_customer(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether any zstd frame among the bytes holds the text.
+fn has_compressed(bytes: &[u8], text: &str) -> bool {
+    memmem::find_iter(bytes, b"\x28\xb5\x2f\xfd").any(|start| {
+        // The end of a deleted frame may be overwritten, and its start still be readable.
+        let frame = zstd::Decoder::with_buffer(&bytes[start..]).map(zstd::Decoder::single_frame);
+        let mut content = Vec::new();
+        drop(frame.and_then(|mut frame| frame.read_to_end(&mut content)));
+        memmem::find(&content, text.as_bytes()).is_some()
+    })
+}
+
 fn files_with(path: &Path, text: &str) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         let bytes = std::fs::read(path)?;
-        return Ok(String::from_utf8_lossy(&bytes)
-            .contains(text)
-            .then(|| path.to_owned())
-            .into_iter()
-            .collect());
+        let has_text = memmem::find(&bytes, text.as_bytes()).is_some() || has_compressed(&bytes, text);
+        return Ok(Vec::from_iter(has_text.then(|| path.to_owned())));
     }
 
     let mut found = Vec::new();
@@ -162,6 +174,7 @@ fn erased_content_leaves_the_files_and_backups_of_the_built_in_store_despite_a_k
         ensure!(saved.status.success(), "{saved:?}");
         ensure!(files_with(&backup, MARKER)?.is_empty(), "it is in a new backup");
         ensure!(!files_with(&backup, OTHER)?.is_empty(), "a search finds no text in a backup");
+        ensure!(has_compressed(&std::fs::read(&backup)?, OTHER), "a search finds no compressed text");
 
         let leader = cluster.messages_leader().await?;
         cluster.kill(leader).await?;

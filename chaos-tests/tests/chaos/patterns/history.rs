@@ -6,7 +6,9 @@ use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::{Expectation, Ledger};
-use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, delivered, receiver, send_megabyte};
+use hub_chaos_tests::support::{
+    DELIVERY_TIMEOUT, TARGETS, delivered, incompressible_text, receiver, send_megabyte,
+};
 use hub_chaos_tests::{scenario, sizes, volume, wait};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -166,7 +168,7 @@ mod extended {
             api.put("/topics/events").await?;
             api.put(&format!("/topics/events/subscriptions/{}", TARGETS[1])).await?;
 
-            let content = "x".repeat(MESSAGE_BYTES);
+            let content = incompressible_text(MESSAGE_BYTES);
             let [plain, saga] = [message, saga].map(|body| body(TARGETS[0], &content));
             let publication =
                 json!({ "topic": "events", "message_type": "chaos.history", "content": content });

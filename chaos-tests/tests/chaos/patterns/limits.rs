@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
-use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, receiver};
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, TARGETS, incompressible_text, receiver};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{scenario, sizes, wait};
 use serde_json::{Value, json};
@@ -90,7 +90,7 @@ async fn wide_fan_out(api: &Api) -> anyhow::Result<()> {
         api.put(&format!("/topics/wide/subscriptions/{name}")).await?;
     }
     // The quotes count, too.
-    let content = "x".repeat(sizes::current().publication_bytes - 2);
+    let content = incompressible_text(sizes::current().publication_bytes - 2);
     api.post(
         "/messages",
         &json!({ "topic": "wide", "message_type": "large", "content": content, "idempotency_key": "wide" }),

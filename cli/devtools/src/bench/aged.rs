@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::backlog::merge_failures;
+use super::content::incompressible_text;
 use super::failover::leader;
 use super::steady::{clients, message_id};
 use super::{
@@ -219,7 +220,7 @@ async fn measure(
 
     let mut others = harness.own_cluster()?.urls();
     let node_client = harness.client.only(others.remove(node));
-    let body = json!({ "target_service": harness.targets.first(), "message_type": "bench", "content": "x".repeat(options.content_bytes) });
+    let body = json!({ "target_service": harness.targets.first(), "message_type": "bench", "content": incompressible_text(options.content_bytes) });
     let sender = |url| Sender {
         client: harness.client.only(url).once(),
         body: body.to_string(),

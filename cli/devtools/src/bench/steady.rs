@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use super::connection::HttpResponse;
 use super::consumers::{self, Consumers};
+use super::content::incompressible_text;
 use super::harness::{SENDER, TOPIC};
 use super::{
     Connection, Error, Harness, IdempotencyKeys, Load, LoadClient, LoadResult, Report, SharedLedger, verify,
@@ -260,7 +261,7 @@ pub(super) fn clients(harness: &Harness, options: &SteadyOptions) -> Result<Vec<
         keys: if options.operation.has_messages() { options.keys } else { IdempotencyKeys::None },
         ledger: Arc::clone(&harness.ledger),
         target: harness.targets.get(number % harness.targets.len().max(1)).cloned().unwrap_or_default(),
-        padding: "x".repeat(options.content_bytes.saturating_sub(r#"{"n":123456,"pad":""}"#.len())),
+        padding: incompressible_text(options.content_bytes.saturating_sub(r#"{"n":123456,"pad":""}"#.len())),
         number,
         sent: 0,
         receiver: receiver.clone(),

@@ -18,6 +18,7 @@ use super::key_locks::KeyLocks;
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
 use crate::sqlite::command::Insert;
+use crate::sqlite::database;
 use crate::sqlite::error::DbError;
 use crate::sqlite::idempotency::IdempotencyIndex;
 use crate::sqlite::table::backlog::Counters;
@@ -45,8 +46,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
     /// The waiting times of targets that were looked up.
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
-    /// Whether this process has marked the database as holding data of version 0.3.
-    pub(in crate::sqlite) is_marked_v0_3: bool,
+    /// The highest version that this process has marked the database with.
+    pub(in crate::sqlite) marked_version: usize,
     /// `None` until the database has the tables of version 0.4.
     pub(in crate::sqlite) retention: Option<Retention>,
     pub(in crate::sqlite) key_locks: KeyLocks,
@@ -109,6 +110,15 @@ impl Applier<'_> {
     pub(super) async fn flush(&mut self) -> Result<(), DbError> {
         let mut session = self.connection.transaction().await?;
         self.set.take_all().write(session.sql()).await
+    }
+
+    /// Keeps earlier releases from opening the database, before it gets data that they would misread.
+    pub(super) async fn raise_version(&mut self, version: usize) -> Result<(), DbError> {
+        if self.machine.marked_version < version {
+            database::raise_version(self.connection.transaction().await?.sql(), version).await?;
+            self.machine.marked_version = version;
+        }
+        Ok(())
     }
 
     pub(super) fn scanner(&mut self) -> IndexScanner<'_> {

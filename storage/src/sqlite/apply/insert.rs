@@ -12,6 +12,7 @@ use hub_core::time::Timestamp;
 use super::applier::Applier;
 use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
+use crate::sqlite::database;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
 use crate::sqlite::table::idempotency::{KeyRow, scoped_key};
@@ -23,6 +24,10 @@ impl Applier<'_> {
     pub(super) async fn insert(&mut self, insert: Insert) -> Result<Vec<AcceptResult>, DbError> {
         if insert.items.iter().any(|item| item.message.hold == Some(HoldKind::Backfill)) {
             self.upgrade_to_v0_4().await?;
+        }
+        if insert.has_compressed_content() {
+            self.upgrade_to_v0_4().await?;
+            self.raise_version(database::V0_5_VERSION).await?;
         }
 
         self.load_backlog_ages(&insert).await?;
@@ -72,7 +77,7 @@ impl Applier<'_> {
             }
             Some(Err(AcceptRefusal::BacklogFull { .. })) if dead_letter_if_full => {
                 self.effects.record_rejected(self.node, &item);
-                Ok(self.accept_as_dead_letter(item.message))
+                Ok(self.accept_as_dead_letter(item))
             }
             Some(result) => {
                 self.effects.record_rejected(self.node, &item);
@@ -166,7 +171,7 @@ impl Applier<'_> {
     }
 
     fn accept(&mut self, item: Item) -> Accepted {
-        let Item { message, claim, virtual_time, limits: _ } = item;
+        let Item { message, compressed, claim, virtual_time, limits: _ } = item;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
         self.store_key(&message, seq);
@@ -179,13 +184,14 @@ impl Applier<'_> {
             self.discard(dead, RequestId(message.id.0));
         }
 
-        self.set.insert(response.id, CachedMessage::new(seq, message, delivery, self.is_v0_4()));
+        self.set.insert(response.id, CachedMessage::new(seq, message, compressed, delivery, self.is_v0_4()));
         self.mark_dirty(response.id);
         response
     }
 
     /// Stores a message for which its target's backlog has no room.
-    fn accept_as_dead_letter(&mut self, message: NewMessage) -> Accepted {
+    fn accept_as_dead_letter(&mut self, item: Item) -> Accepted {
+        let Item { message, compressed, .. } = item;
         let seq = self.machine.next_seq;
         self.machine.next_seq += 1;
         self.store_key(&message, seq);
@@ -205,7 +211,7 @@ impl Applier<'_> {
             counters.dead_letters += 1;
         });
         let response = Accepted { status, ..accepted(&message, message.created_at, false) };
-        let mut cached = CachedMessage::new(seq, message, None, self.is_v0_4());
+        let mut cached = CachedMessage::new(seq, message, compressed, None, self.is_v0_4());
         cached.state = Some(state);
         cached.update = Some(update);
         self.set.insert(response.id, cached);

@@ -133,9 +133,8 @@ pub(super) async fn entries(
 
         let mut entry_replies = Vec::with_capacity(entry.commands.len());
         for submitted in entry.commands {
-            if !applier.machine.is_marked_v0_3 && submitted.command.stores_v0_3_data() {
-                database::mark_v0_3(connection.transaction().await?.sql()).await?;
-                applier.machine.is_marked_v0_3 = true;
+            if submitted.command.stores_v0_3_data() {
+                applier.raise_version(database::V0_3_VERSION).await?;
             }
 
             entry_replies.push(match submitted.command {

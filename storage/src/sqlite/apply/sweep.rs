@@ -16,7 +16,9 @@ use crate::sqlite::column::{self, blob};
 use crate::sqlite::command::{PruneAudit, Sweep};
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::messages::{PUBLICATION_IS_FINISHED, SELECT_PRUNABLE};
-use crate::sqlite::table::{deliveries, erasures, idempotency, release_places, tombstones};
+use crate::sqlite::table::{
+    compressed_contents, deliveries, erasures, idempotency, release_places, tombstones,
+};
 
 static SELECT_OVERDUE: LazyLock<String> = LazyLock::new(|| {
     format!(
@@ -127,7 +129,9 @@ impl Applier<'_> {
     async fn delete(&mut self, old: &[(i64, MessageId)]) -> Result<(), DbError> {
         let mut session = self.connection.transaction().await?;
         DELETE_ATTEMPTS.execute(session.sql(), old, |query, (_, id)| query.bind(blob(*id))).await?;
-        DELETE_MESSAGES.execute(session.sql(), old, |query, (seq, _)| query.bind(*seq)).await?;
+        let seqs: Vec<_> = old.iter().map(|(seq, _)| *seq).collect();
+        DELETE_MESSAGES.execute(session.sql(), &seqs, |query, seq| query.bind(*seq)).await?;
+        compressed_contents::delete(session.sql(), &seqs).await?;
         if self.is_v0_4() {
             let ids: Vec<_> = old.iter().map(|(_, id)| *id).collect();
             release_places::delete(session.sql(), &ids).await?;

@@ -14,6 +14,7 @@ use hub_core::time::Timestamp;
 use super::index::CachedIndexes;
 use crate::sqlite::changes::ChangeSet;
 use crate::sqlite::command::ArchiveEntry;
+use crate::sqlite::compression::CompressedContent;
 use crate::sqlite::table::deliveries::DeliveryRow;
 use crate::sqlite::table::idempotency::{KeyRow, ScopedKey};
 use crate::sqlite::table::messages::{MessageState, PendingInsert, RowUpdate};
@@ -54,6 +55,8 @@ pub(super) struct CachedMessage {
     pub(super) seq: i64,
     /// The message as it was accepted; `None` if it was read from the database, or written while it had no delivery row.
     pub(super) accepted: Option<Arc<NewMessage>>,
+    /// Its content as the log has it, until that is written.
+    compressed: Option<CompressedContent>,
     /// Whether its correlation id is written [with its span](crate::sqlite::table::correlation).
     has_span: bool,
     /// `None` when only its delivery row was needed.
@@ -74,9 +77,23 @@ pub(super) struct CachedMessage {
 
 impl CachedMessage {
     /// A message that the database does not have yet.
-    pub(super) fn new(seq: i64, message: NewMessage, delivery: Option<DeliveryRow>, has_span: bool) -> Self {
+    pub(super) fn new(
+        seq: i64,
+        message: NewMessage,
+        compressed: Option<CompressedContent>,
+        delivery: Option<DeliveryRow>,
+        has_span: bool,
+    ) -> Self {
         let state = Some(MessageState::new(&message));
-        Self { seq, accepted: Some(Arc::new(message)), has_span, state, delivery, ..Self::default() }
+        Self {
+            seq,
+            accepted: Some(Arc::new(message)),
+            compressed,
+            has_span,
+            state,
+            delivery,
+            ..Self::default()
+        }
     }
 
     /// A message as the database has it.
@@ -107,6 +124,7 @@ impl CachedMessage {
             Some(message) => changes.inserts.push(PendingInsert {
                 seq: self.seq,
                 message,
+                compressed: self.compressed.take(),
                 has_span: self.has_span,
                 update,
             }),

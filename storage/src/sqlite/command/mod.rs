@@ -17,6 +17,8 @@ use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 pub use reply::{GrantedClaim, Reply};
 
+use super::compression::CompressedContent;
+
 const KIND_INSERT: Kind = 100;
 const KIND_CANCEL: Kind = 101;
 const KIND_REPLAY: Kind = 102;
@@ -180,6 +182,8 @@ pub struct Insert {
 pub struct Item {
     /// The message.
     pub message: NewMessage,
+    /// Its content in the form that the log and the database get instead. Needs the formats of version 0.5.
+    pub compressed: Option<CompressedContent>,
     /// The claim stamped by the leader if the message got a free delivery slot.
     pub claim: Option<Claim>,
     /// When the message counts as due, if the leader has put it ahead of others.
@@ -195,6 +199,10 @@ impl Insert {
         Self { items, atomic, limits, extra_headroom: false, dead_letter_if_full: false }
     }
 
+    pub(super) fn has_compressed_content(&self) -> bool {
+        self.items.iter().any(|item| item.compressed.is_some())
+    }
+
     fn needs_v5(&self) -> bool {
         self.dead_letter_if_full || self.items.iter().any(|item| item.message.needs_v0_3())
     }
@@ -208,7 +216,7 @@ impl Insert {
 
 impl From<NewMessage> for Item {
     fn from(message: NewMessage) -> Self {
-        Self { message, claim: None, virtual_time: None, limits: None }
+        Self { message, compressed: None, claim: None, virtual_time: None, limits: None }
     }
 }
 
@@ -275,6 +283,9 @@ impl codec::Command for Command {
     fn encode(&self) -> Envelope {
         match self {
             // The lowest version that holds everything, because earlier versions of the program cannot read the others.
+            Self::Insert(insert) if insert.has_compressed_content() => {
+                Envelope::required(KIND_INSERT, 7, &wire::InsertV7::of(insert))
+            }
             Self::Insert(insert) if insert.items.iter().any(|item| item.limits.is_some()) => {
                 Envelope::required(KIND_INSERT, 6, &wire::InsertV6::of(insert))
             }
@@ -357,6 +368,7 @@ impl codec::Command for Command {
             (KIND_INSERT, 4) => Self::Insert(wire::decode_insert_v4(body)?),
             (KIND_INSERT, 5) => Self::Insert(wire::decode_insert_v5(body)?),
             (KIND_INSERT, 6) => Self::Insert(wire::decode_insert_v6(body)?),
+            (KIND_INSERT, 7) => Self::Insert(wire::decode_insert_v7(body)?),
             (KIND_CANCEL, 1) => Self::Cancel(wire::decode_message_id(body)?),
             (KIND_REPLAY, 1) => Self::Replay(wire::decode_message_id(body)?),
             (KIND_DISCARD, 1) => Self::Discard(wire::decode_message_id(body)?),
@@ -390,6 +402,13 @@ impl codec::Command for Command {
             (KIND_RECORD_COPY, 1) => wire::decode_record_copy(body)?,
             _ => return envelope.unknown(),
         }))
+    }
+
+    fn decoded_size(envelope: &Envelope) -> usize {
+        match (envelope.kind, envelope.version) {
+            (KIND_INSERT, 7) => envelope.body.len() + wire::original_bytes_of_insert_v7(&envelope.body),
+            _ => envelope.body.len(),
+        }
     }
 
     fn size_hint(&self) -> usize {

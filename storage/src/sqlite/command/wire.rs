@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hub_core::audit::Record;
 use hub_core::codec::{CodecError, decode_body};
 use hub_core::control::ArchiveRow;
@@ -19,6 +20,7 @@ use super::{
     ArchiveEntry, ClaimDue, ClaimOne, Command, HoldDecision, Insert, Item, PruneArchive, PruneAudit, Sweep,
     TrimHistory,
 };
+use crate::sqlite::compression::CompressedContent;
 
 type Text = Arc<str>;
 
@@ -209,7 +211,7 @@ impl InsertV2<Text> {
 impl<'a> ItemV1<&'a str> {
     fn of(item: &'a Item) -> Self {
         // Later versions of the insert add the fields that are left out here. A new field needs such a version, too.
-        let Item { message, claim, virtual_time: _, limits: _ } = item;
+        let Item { message, compressed, claim, virtual_time: _, limits: _ } = item;
         let NewMessage {
             id,
             sender,
@@ -235,7 +237,7 @@ impl<'a> ItemV1<&'a str> {
             sender: sender.as_str(),
             target: target.as_str(),
             message_type,
-            content,
+            content: if compressed.is_some() { "" } else { content },
             metadata: metadata.as_deref(),
             correlation_id: correlation_id.as_deref(),
             priority: priority.get(),
@@ -771,12 +773,68 @@ impl<'a> InsertV6<&'a str> {
     }
 }
 
+impl InsertV6<Text> {
+    fn into_insert(self) -> Result<Insert, CodecError> {
+        let mut insert = self.insert.into_insert()?;
+        let age = insert.limits.age;
+        for ItemLimitsV1 { index, count, bytes, is_for_scheduled } in self.limits {
+            insert.item_mut(index)?.limits = Some(BacklogLimits { count, bytes, age, is_for_scheduled });
+        }
+        Ok(insert)
+    }
+}
+
 pub(super) fn decode_insert_v6(bytes: &[u8]) -> Result<Insert, CodecError> {
-    let wire: InsertV6<Text> = decode_body(bytes)?;
+    decode_body::<InsertV6<Text>>(bytes)?.into_insert()
+}
+
+/// The version that added compressed content. Such a message has an empty content in `insert`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct InsertV7<S> {
+    /// The sum over `contents`, big-endian. It comes first, so that it can be read alone.
+    original_bytes: [u8; 4],
+    insert: InsertV6<S>,
+    contents: Vec<CompressedContentV1>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct CompressedContentV1 {
+    index: u32,
+    original_bytes: u32,
+    frame: Bytes,
+}
+
+impl<'a> InsertV7<&'a str> {
+    pub(super) fn of(insert: &'a Insert) -> Self {
+        let contents: Vec<_> = (0..)
+            .zip(&insert.items)
+            .filter_map(|(index, item)| {
+                let CompressedContent { original_bytes, frame } = item.compressed.clone()?;
+                Some(CompressedContentV1 { index, original_bytes, frame })
+            })
+            .collect();
+
+        let original_bytes =
+            contents.iter().map(|content| content.original_bytes).fold(0, u32::saturating_add);
+        Self { original_bytes: original_bytes.to_be_bytes(), insert: InsertV6::of(insert), contents }
+    }
+}
+
+pub(super) fn original_bytes_of_insert_v7(bytes: &[u8]) -> usize {
+    bytes.first_chunk().map_or(0, |size| u32::from_be_bytes(*size) as usize)
+}
+
+pub(super) fn decode_insert_v7(bytes: &[u8]) -> Result<Insert, CodecError> {
+    let wire: InsertV7<Text> = decode_body(bytes)?;
     let mut insert = wire.insert.into_insert()?;
-    let age = insert.limits.age;
-    for ItemLimitsV1 { index, count, bytes, is_for_scheduled } in wire.limits {
-        insert.item_mut(index)?.limits = Some(BacklogLimits { count, bytes, age, is_for_scheduled });
+
+    for CompressedContentV1 { index, original_bytes, frame } in wire.contents {
+        let compressed = CompressedContent { original_bytes, frame };
+        let item = insert.item_mut(index)?;
+        item.message.content = compressed
+            .decompress()
+            .map_err(|error| CodecError::Body(format!("compressed content: {error}")))?;
+        item.compressed = Some(compressed);
     }
     Ok(insert)
 }

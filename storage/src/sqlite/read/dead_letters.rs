@@ -14,7 +14,7 @@ use super::Reader;
 use crate::listing::MAX_ID_TIME_SKEW;
 use crate::sqlite::column::{self, blob, first_id_at};
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::messages::SIZE;
+use crate::sqlite::table::messages;
 
 /// Dead letters, newest first: all, or those for the target `?1`. Statuses are literals, or SQLite would not use partial indexes.
 macro_rules! newest {
@@ -63,9 +63,10 @@ const GROUPS_OF_TARGET: [&str; 2] =
 // Statuses are literals, or SQLite would not use the partial indexes.
 static SIZES: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "SELECT m.id AS id, {SIZE} AS size FROM messages m INDEXED BY messages_dead \
+        "SELECT m.id AS id, {size} AS size FROM messages m INDEXED BY messages_dead \
          WHERE m.status = 'dead_letter' AND m.target_service = ?1 AND m.id < ?2 \
-          AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id DESC LIMIT +?3"
+          AND m.id NOT IN (SELECT id FROM key_locks) ORDER BY m.id DESC LIMIT +?3",
+        size = messages::size()
     )
 });
 const OLDER: &str = "SELECT m.id AS id, m.target_service AS target_service FROM messages m INDEXED BY messages_rare \

@@ -12,7 +12,7 @@ use super::Reader;
 use crate::sqlite::column;
 use crate::sqlite::database::PAGE_SIZE;
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::messages::{self, SIZE};
+use crate::sqlite::table::messages;
 use crate::sqlite::table::retention::Retention;
 
 /// About what a message takes beside its content and metadata: its other columns, its index entries and one attempt.
@@ -27,10 +27,11 @@ static SELECT_OLDEST: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT m.seq AS seq, m.id AS id, m.created_at AS created_at, m.processed_at AS processed_at, m.extras AS extras, \
          m.sender_service AS sender, m.target_service AS target, \
-         {SIZE} + coalesce((SELECT sum(octet_length(a.response)) FROM attempts a WHERE a.id = m.id), 0) AS bytes \
+         {size} + coalesce((SELECT sum(octet_length(a.response)) FROM attempts a WHERE a.id = m.id), 0) AS bytes \
          FROM messages m INDEXED BY messages_final WHERE m.status IN ('delivered', 'cancelled', 'expired', 'discarded') \
          AND (m.processed_at, m.seq) > (?1, ?2) AND m.processed_at <= ?3 AND m.id NOT IN (SELECT id FROM key_locks) \
-         ORDER BY m.processed_at, m.seq LIMIT {MAX_BATCH_ROWS}"
+         ORDER BY m.processed_at, m.seq LIMIT {MAX_BATCH_ROWS}",
+        size = messages::stored_size()
     )
 });
 

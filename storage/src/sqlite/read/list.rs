@@ -13,8 +13,7 @@ use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::column::{self, blob};
 use crate::sqlite::error::DbError;
 use crate::sqlite::record::records;
-use crate::sqlite::table::correlation;
-use crate::sqlite::table::messages::SIZE;
+use crate::sqlite::table::{correlation, messages};
 
 impl Reader {
     /// Reads one page, without attempts.
@@ -76,7 +75,7 @@ const SELECT_KEY: &str = "SELECT k.id AS id, 0 AS place, k.bytes AS bytes FROM k
 static SELECT_SIZES: LazyLock<BulkStatement> = LazyLock::new(|| {
     BulkStatement::in_list(
         "sizing messages",
-        &format!("SELECT m.id AS id, {SIZE} AS size FROM messages m WHERE m.id"),
+        &format!("SELECT m.id AS id, {size} AS size FROM messages m WHERE m.id", size = messages::size()),
     )
 });
 

@@ -20,9 +20,13 @@ use crate::sqlite::table::{attempts, erasures};
 /// Delay between two steps of the damage check, so that other reads can proceed. Large messages prolong it (20 MB/s).
 pub(super) const STEP_DELAY: Duration = Duration::from_millis(20);
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(50);
-/// Selects the next 500 messages to check, with the sizes of their contents.
-const SELECT_SCRUB_BATCH: &str = "SELECT m.id AS id, m.seq AS seq, octet_length(m.content) AS size FROM messages m \
-     WHERE m.seq > ? ORDER BY m.seq LIMIT 500";
+/// Selects the next 500 messages to check, with their sizes.
+static SELECT_SCRUB_BATCH: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT m.id AS id, m.seq AS seq, {} AS size FROM messages m WHERE m.seq > ? ORDER BY m.seq LIMIT 500",
+        messages::size()
+    )
+});
 /// Approximate maximum size of the messages that one step reads, in bytes. A step always has room for one message.
 const MAX_STEP_BYTES: u64 = 4 << 20;
 
@@ -38,7 +42,7 @@ impl Reader {
         let during = "looking through the messages";
         let mut after = i64::MIN;
         loop {
-            let step = sqlx::query(SELECT_SCRUB_BATCH).bind(after).fetch_all(&self.pool()).await;
+            let step = sqlx::query(SELECT_SCRUB_BATCH.as_str()).bind(after).fetch_all(&self.pool()).await;
             let step = step.map_err(DbError::sql(during))?;
             if step.is_empty() {
                 return Ok(());

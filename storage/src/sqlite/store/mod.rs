@@ -38,6 +38,7 @@ pub use service::StoreService;
 use uuid::Uuid;
 
 use super::command::{Command, Insert, Item, Reply, Sweep};
+use super::compression::CompressedContent;
 use super::feed::Feed;
 use super::read::Reader;
 use crate::ScheduledLimit;
@@ -187,8 +188,13 @@ impl MessageStore for Store {
             return Err(StoreError::DiskLow);
         }
 
+        let mut items: Vec<_> = messages.into_iter().map(Item::from).collect();
+        if inner.supports(Formats::V0_5) {
+            compress(&mut items);
+        }
+
         // A large batch becomes a few commands, which the group writes together with those of other callers.
-        let commands = insert_commands(messages, mode, *inner.options.backlog.get());
+        let commands = insert_commands(items, mode, *inner.options.backlog.get());
         let inserts = commands.into_iter().map(|(count, command)| inner.insert(count, command, deadline));
         join_results(join_all(inserts).await)
     }
@@ -400,12 +406,18 @@ impl MessageStore for Store {
 
 type AcceptResults = Vec<Result<Accepted, AcceptRefusal>>;
 
+fn compress(items: &mut [Item]) {
+    // The copies of a publication follow each other, and share their content.
+    for copies in items.chunk_by_mut(|one, next| Arc::ptr_eq(&one.message.content, &next.message.content)) {
+        let compressed = copies.first().and_then(|first| CompressedContent::new(&first.message.content));
+        for copy in copies {
+            copy.compressed.clone_from(&compressed);
+        }
+    }
+}
+
 /// Splits messages, in order, into commands.
-fn insert_commands(
-    messages: Vec<NewMessage>,
-    mode: AcceptMode,
-    limits: BacklogLimits,
-) -> Vec<(usize, Command)> {
+fn insert_commands(messages: Vec<Item>, mode: AcceptMode, limits: BacklogLimits) -> Vec<(usize, Command)> {
     let atomic = mode == AcceptMode::Atomic;
     let mut commands = Vec::new();
     let mut items: Vec<Item> = Vec::new();
@@ -415,14 +427,14 @@ fn insert_commands(
     let close = |items: Vec<Item>| {
         (items.len(), Command::Insert(Insert { dead_letter_if_full, ..Insert::new(items, atomic, limits) }))
     };
-    for message in messages {
-        let size = message.size_hint();
+    for item in messages {
+        let size = item.message.size_hint();
         if !atomic && !items.is_empty() && bytes + size > MAX_COMMAND_BYTES {
             commands.push(close(std::mem::take(&mut items)));
             bytes = 0;
         }
         bytes += size;
-        items.push(Item::from(message));
+        items.push(item);
     }
     if !items.is_empty() {
         commands.push(close(items));

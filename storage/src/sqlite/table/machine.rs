@@ -81,7 +81,7 @@ pub(in crate::sqlite) async fn write_mark(
         late_settles,
         backlog: _,
         first_due_bounds: _,
-        is_marked_v0_3: _,
+        marked_version: _,
         retention: _,
         key_locks: _,
         erased_since: _,

@@ -14,10 +14,11 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
-use super::{assignments, correlation, select_list};
+use super::{assignments, compressed_contents, correlation, select_list};
 use crate::sqlite::bulk::{BulkStatement, Query, bind_id};
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::column::{self, blob};
+use crate::sqlite::compression::CompressedContent;
 use crate::sqlite::error::DbError;
 
 const KEY_COLUMNS: &[&str] = &["seq", "id"];
@@ -56,7 +57,20 @@ const STATE_COLUMNS: &[&str] = &[
 ];
 
 /// The size of a message `m` in its target's backlog, as in [`NewMessage::bytes`]. SQLite finds it without reading the texts.
-pub(in crate::sqlite) const SIZE: &str = "octet_length(m.content) + coalesce(octet_length(m.metadata), 0)";
+pub(in crate::sqlite) fn size() -> String {
+    // Damage must not make it negative.
+    size_with("max(z.original_bytes, 0)")
+}
+
+/// The bytes that the content and the metadata of a message `m` take in the database.
+pub(in crate::sqlite) fn stored_size() -> String {
+    size_with("octet_length(z.frame)")
+}
+
+fn size_with(compressed_size: &str) -> String {
+    let compressed_size = compressed_contents::lookup(compressed_size);
+    format!("coalesce({compressed_size}, octet_length(m.content)) + coalesce(octet_length(m.metadata), 0)")
+}
 
 /// All columns, in the order of [`bind_insert`].
 pub(super) fn columns() -> Vec<&'static str> {
@@ -65,12 +79,12 @@ pub(super) fn columns() -> Vec<&'static str> {
 
 /// Selects all columns of a message `m`.
 pub(in crate::sqlite) fn select_all() -> String {
-    select_list("m", &columns())
+    format!("{}, {}", select_list("m", &columns()), compressed_contents::select())
 }
 
 /// Selects the columns of a message `m` for [`read_message`].
 pub(in crate::sqlite) fn select_message() -> String {
-    select_list("m", &[&["id"], MESSAGE_COLUMNS].concat())
+    format!("{}, {}", select_list("m", &[&["id"], MESSAGE_COLUMNS].concat()), compressed_contents::select())
 }
 
 /// Reads a message, and checks it against its checksum.
@@ -90,7 +104,10 @@ pub(in crate::sqlite) fn read_unchecked(row: &SqliteRow) -> Result<(Message, i64
         sender: column::parse(row, "sender_service")?,
         target: column::parse(row, "target_service")?,
         message_type: column::text(row, "message_type")?,
-        content: column::text(row, "content")?,
+        content: match compressed_contents::read(row)? {
+            Some(content) => content,
+            None => column::text(row, "content")?,
+        },
         metadata: column::optional_text(row, "metadata")?,
         priority: column::priority(row, "priority")?,
         created_at: column::time(row, "created_at")?,
@@ -104,7 +121,7 @@ pub(in crate::sqlite) fn read_unchecked(row: &SqliteRow) -> Result<(Message, i64
 }
 
 /// Binds [`MESSAGE_COLUMNS`]. It takes the message by value, because sqlx copies a borrowed text but shares an owned one.
-fn bind_message(query: Query, message: Message) -> Query {
+fn bind_message(query: Query, message: Message, is_compressed: bool) -> Query {
     let checksum = checksum(&message);
     let Message {
         id: _,
@@ -125,7 +142,7 @@ fn bind_message(query: Query, message: Message) -> Query {
         .bind(sender.as_str().to_owned())
         .bind(target.as_str().to_owned())
         .bind(message_type)
-        .bind(content)
+        .bind(if is_compressed { Arc::default() } else { content })
         .bind(metadata)
         .bind(priority.get())
         .bind(created_at.as_millis())
@@ -231,6 +248,7 @@ fn bind_update(query: Query, update: &RowUpdate) -> Query {
 pub(in crate::sqlite) struct PendingInsert {
     pub(in crate::sqlite) seq: i64,
     pub(in crate::sqlite) message: Arc<NewMessage>,
+    pub(in crate::sqlite) compressed: Option<CompressedContent>,
     /// Whether its correlation id gets the prefix of its span.
     pub(in crate::sqlite) has_span: bool,
     /// How it has ended since it was accepted.
@@ -239,7 +257,7 @@ pub(in crate::sqlite) struct PendingInsert {
 
 /// Binds all [`columns`].
 fn bind_insert(query: Query, insert: &PendingInsert) -> Query {
-    let PendingInsert { seq, message, has_span, update } = insert;
+    let PendingInsert { seq, message, compressed, has_span, update } = insert;
     let NewMessage {
         id,
         correlation_id,
@@ -272,7 +290,7 @@ fn bind_insert(query: Query, insert: &PendingInsert) -> Query {
         plain => plain.clone(),
     };
 
-    bind_message(query, message.to_message())
+    bind_message(query, message.to_message(), compressed.is_some())
         .bind(correlation_id)
         .bind(deliver_at.map(Timestamp::as_millis))
         .bind(too_old_at.as_millis())
@@ -286,7 +304,11 @@ pub(in crate::sqlite) async fn insert(
     static INSERT: LazyLock<BulkStatement> = LazyLock::new(|| {
         BulkStatement::insert("inserting messages", "INSERT OR FAIL INTO messages", &columns())
     });
-    INSERT.execute(connection, inserts, bind_insert).await
+    INSERT.execute(connection, inserts, bind_insert).await?;
+
+    let compressed: Vec<_> =
+        inserts.iter().filter_map(|insert| Some((insert.seq, insert.compressed.as_ref()?))).collect();
+    compressed_contents::insert(connection, &compressed).await
 }
 
 pub(in crate::sqlite) async fn update(
@@ -337,7 +359,9 @@ pub(in crate::sqlite) async fn overwrite(
         holder: _,
         attempts: _,
     } = replica;
-    bind_message(sqlx::query(OVERWRITE_MESSAGE.as_str()), message.clone())
+    // Repairs are rare, so the content is not compressed again.
+    compressed_contents::delete_by_id(connection, message.id).await?;
+    bind_message(sqlx::query(OVERWRITE_MESSAGE.as_str()), message.clone(), false)
         .bind(blob(message.id))
         .execute(&mut *connection)
         .await?;
@@ -374,6 +398,7 @@ pub(in crate::sqlite) async fn erase(
         message.erase(at);
     }
 
+    compressed_contents::delete_by_id(connection, id).await.map_err(DbError::sql(during))?;
     let update = sqlx::query(UPDATE)
         .bind(blob(id))
         .bind(ERASED_CONTENT)
@@ -435,10 +460,11 @@ impl MessageState {
     /// Selects the columns of a message `m` for [`Self::read`], and its keys.
     pub(in crate::sqlite) fn select() -> String {
         format!(
-            "{}, {}, CASE WHEN m.status IN ('held', 'dead_letter') THEN {SIZE} ELSE 0 END AS bytes, \
+            "{}, {}, CASE WHEN m.status IN ('held', 'dead_letter') THEN {size} ELSE 0 END AS bytes, \
              CASE WHEN m.status IN ('held', 'dead_letter') THEN m.ordering_key END AS ordering_key",
             select_scheduling(),
-            select_list("m", STATE_COLUMNS)
+            select_list("m", STATE_COLUMNS),
+            size = size()
         )
     }
 

@@ -12,6 +12,7 @@ pub(super) mod archive;
 pub(super) mod attempts;
 pub(super) mod audit;
 pub(super) mod backlog;
+pub(super) mod compressed_contents;
 pub(super) mod correlation;
 pub(super) mod deliveries;
 pub(super) mod erasures;
@@ -61,6 +62,7 @@ mod tests {
             ("attempts", attempts::COLUMNS.to_vec()),
             ("audit", audit::COLUMNS.to_vec()),
             ("backlog", backlog::COLUMNS.to_vec()),
+            ("compressed_contents", compressed_contents::COLUMNS.to_vec()),
             ("deliveries", deliveries::COLUMNS.to_vec()),
             ("held", held::COLUMNS.to_vec()),
             ("idempotency", idempotency::COLUMNS.to_vec()),

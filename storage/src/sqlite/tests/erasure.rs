@@ -19,10 +19,7 @@ async fn erase(machine: &mut SqliteMachine, indexes: RangeInclusive<u64>) {
 
 /// Those of the messages whose content is in any file.
 fn contents_on_disk(folder: &Path, indexes: RangeInclusive<u64>) -> Vec<u64> {
-    let files = std::fs::read_dir(folder).unwrap();
-    // The last connection to close deletes the write-ahead log.
-    let bytes: Vec<u8> =
-        files.filter_map(|file| std::fs::read(file.unwrap().path()).ok()).flatten().collect();
+    let bytes = super::all_bytes(folder);
     let text = String::from_utf8_lossy(&bytes);
     indexes.filter(|index| text.contains(&format!("{{\"number\":{index},"))).collect()
 }

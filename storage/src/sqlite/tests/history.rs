@@ -140,7 +140,8 @@ impl Node {
 
 #[tokio::test]
 async fn the_limit_takes_the_oldest_history_and_no_more_than_it_must() {
-    let node = Node::new().await;
+    // These formats have no compression.
+    let node = Node::open_with(Formats::V0_4, tempfile::tempdir().unwrap(), Arc::default()).await;
     let mut ids = Vec::new();
     for _ in 0..4 {
         ids.push(
@@ -303,4 +304,25 @@ async fn a_backup_of_version_0_4_shows_a_gap_only_if_it_has_left_out_history() {
         let restored = Node::open(folder, node.clock.clone()).await;
         assert_eq!(restored.store.usage().await.unwrap().trimmed_until, trimmed_until);
     }
+}
+
+#[tokio::test]
+async fn compressed_history_counts_with_its_stored_size_and_leaves_with_its_message() {
+    let node = Node::new().await;
+    let large = |target| NewMessage { content: "1".repeat(1 << 20).into(), ..node.message(target) };
+    node.deliver(large("first")).await;
+    node.deliver(large("second")).await;
+    let pending = node.accept(large("open")).await.id;
+    node.clock.advance(MIN_HISTORY);
+
+    let needed = NeededHistory { since: node.clock.now(), referenced: [].into(), backfills: Vec::new() };
+    let backup = node.reader.copy(node.folder.path(), Some(needed)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let mut restored = open(&folder.path().join("db")).await.unwrap();
+    restored.install(save(&*backup, folder.path())).await.unwrap();
+    assert_eq!(super::count(&restored, "compressed_contents").await, 1);
+    assert_eq!(restored.reader().record(pending).await.unwrap(), node.reader.record(pending).await.unwrap());
+
+    assert_eq!(node.trim(10_000).await, 2);
+    assert_eq!(super::count(&*node.log.machine().await, "compressed_contents").await, 1);
 }
