@@ -18,9 +18,11 @@ from support import ROOT, await_true, run
 
 # Their commands need servers, tools or time that other tests give them.
 ELSEWHERE = {
+    "bridge",
     "django",
     "drizzle",
     "fastapi",
+    "go",
     "install",
     "kubernetes",
     "moving",
