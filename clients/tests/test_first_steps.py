@@ -1,4 +1,4 @@
-"""The snippets of the README and of docs/start.md, in a folder that has only what each page asks for."""
+"""The snippets of the README and of the first guides, in a folder that has only what they ask for."""
 
 import re
 
@@ -49,6 +49,19 @@ def to_script(text, folder):
     return f"exec > >(tee output)\n{script}\necho all done >&2"
 
 
+def follow(text, folder):
+    """Does what the text says, and fails unless each output that it shows appears."""
+    script = to_script(text, folder)
+    assert "await grep -qP" in script
+    with Process(["bash", "-ec", script], folder, USER_ENV | {"PYTHONUNBUFFERED": "1"}) as reader:
+        reader.expect("all done", timeout=540)
+
+
+def section(page, heading):
+    text = (ROOT / f"docs/{page}.md").read_text()
+    return re.search(rf"^## {heading}\n(.*?)^## ", text, re.M | re.S)[1]
+
+
 # What the reader of a page has: a built clone, or the packages.
 FILES = {
     "README.md": {"clients": ROOT / "clients", "target/debug": PROJECT / "site/bin"},
@@ -62,10 +75,15 @@ def test_every_snippet_runs_and_prints_what_the_page_shows(page, tmp_path):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).symlink_to(source)
 
-    script = to_script((ROOT / page).read_text(), tmp_path)
-    assert "await grep -qP" in script
-    with Process(["bash", "-ec", script], tmp_path, USER_ENV | {"PYTHONUNBUFFERED": "1"}) as reader:
-        reader.expect("all done", timeout=540)
+    follow((ROOT / page).read_text(), tmp_path)
+
+
+@pytest.mark.parametrize("language", ["Python", "TypeScript"])
+def test_the_guides_build_a_first_application(language, tmp_path):
+    (tmp_path / "packages").symlink_to(PACKAGES)
+    examples = [section(page, f"Example in {language}") for page in ("topics", "outbox", "sagas")]
+
+    follow("".join([section("start", language), *examples]), tmp_path)
 
 
 @pytest.mark.parametrize(
