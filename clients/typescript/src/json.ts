@@ -8,12 +8,15 @@ export class NotAwaitedError extends TypeError {}
 /** Like `JSON.stringify`, but refuses what that would turn into `{}` or `null`. */
 export function stringify(body: unknown): string {
   return JSON.stringify(body, function (this: Record<string, unknown>, key, value: unknown) {
-    const name = key || "the value";
     // `value` is already the result of `toJSON`.
-    if (isThenable(this[key]) || isThenable(value))
+    const original = this[key];
+    if (value === original && isPlain(value)) return value;
+
+    const name = key || "the value";
+    if (isThenable(original) || isThenable(value))
       throw new NotAwaitedError(`${name} is a promise: await it`);
     if (isLazy(value)) throw new NotAwaitedError(`${name} is a generator or iterator: run it to its end`);
-    if (value === null && types.isDate(this[key])) throw new TypeError(`${name} is an invalid date`);
+    if (value === null && types.isDate(original)) throw new TypeError(`${name} is an invalid date`);
     if (typeof value === "number" && !Number.isFinite(value))
       throw new TypeError(`${name} is ${value}, which JSON does not have`);
     if (isOpaque(value))
@@ -30,6 +33,14 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
 /** Whether its code runs only while it is read, like that of a generator or of `set.values().map(…)`. */
 export function isLazy(value: unknown): boolean {
   return types.isGeneratorObject(value) || (typeof value === "object" && tag(value) === "Iterator Helper");
+}
+
+/** Nearly all values are, and need none of the slower checks. It says nothing about their members. */
+function isPlain(value: unknown): boolean {
+  if (typeof value === "string" || typeof value === "boolean" || value === null) return true;
+  if (typeof value !== "object") return Number.isFinite(value);
+  if (isThenable(value) || Symbol.toStringTag in value) return false;
+  return Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype;
 }
 
 /** Whether its data is not in its properties, like that of a `Map`, a `RegExp` or a `Blob`. */

@@ -37,6 +37,14 @@ export interface Call {
   signal?: AbortSignal;
 }
 
+/** Not a `Request`, which `fetch` would copy, piping its body through a further stream. */
+interface HttpRequest {
+  url: string;
+  method: string;
+  headers: Record<string, string>;
+  body?: string;
+}
+
 interface FailedAttempt {
   problem: Problem;
   mayHaveSucceeded: boolean;
@@ -101,14 +109,8 @@ export class Transport {
         ...(body !== undefined && { "content-type": "application/json" }),
         "idempotency-key": encodeURI(idempotencyKey),
       };
-      const request = new Request(`${urls[node]}/api/v1${target}`, {
-        method,
-        headers,
-        body,
-        redirect: "manual",
-      });
       const outcome = await this.#authorizedAttempt(
-        request,
+        { url: `${urls[node]}/api/v1${target}`, method, headers, body },
         Math.min(attemptMs, deadline - performance.now()),
         signal,
       );
@@ -174,7 +176,7 @@ export class Transport {
   }
 
   async #authorizedAttempt(
-    request: Request,
+    request: HttpRequest,
     timeoutMs: number,
     signal?: AbortSignal,
   ): Promise<{ result: unknown } | FailedAttempt> {
@@ -184,7 +186,7 @@ export class Transport {
         ? AbortSignal.timeout(Math.ceil(Math.max(timeoutMs, MIN_ATTEMPT_MS)))
         : undefined;
       const token = await unlessAborted(this.#currentToken(), timeout);
-      if (token) request.headers.set("authorization", `Bearer ${token}`);
+      if (token) request.headers.authorization = `Bearer ${token}`;
     } catch (error) {
       if (!isFunction && !(this.#token instanceof TokenFile)) throw error;
       const detail = isFunction ? `the token function failed: ${String(error)}` : (error as Error).message;
@@ -218,7 +220,7 @@ function backoffMs(rounds: number): number {
 }
 
 async function attempt(
-  request: Request,
+  { url, ...init }: HttpRequest,
   timeoutMs: number,
   signal?: AbortSignal,
 ): Promise<{ result: unknown } | FailedAttempt> {
@@ -228,10 +230,14 @@ async function attempt(
   const timer = setTimeout(abort, Math.max(timeoutMs, MIN_ATTEMPT_MS));
   signal?.addEventListener("abort", abort);
   try {
-    const response = await untraced(() => fetch(request, { signal: controller.signal }));
+    const response = await untraced(() =>
+      fetch(url, { ...init, redirect: "manual", signal: controller.signal }),
+    );
     const body = parseObject(await response.text());
     return response.status === 204 || (response.ok && body) ? { result: body } : refusal(response, body);
   } catch (error) {
+    // Throws if the request itself is at fault, like a GET with a body: no retry would help.
+    const request = new Request(url, init);
     const cause = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
     const problem = {
       detail: `no response from ${new URL(request.url).origin}: ${cause.message || cause.code}`,

@@ -47,6 +47,23 @@ for (const [failure, first, last, name] of [
   });
 }
 
+test("a malformed request is a TypeError, and no failure of a node", async (t) => {
+  const node = t.mock.fn(problem(401));
+  const hub = await client(t, [node], { timeoutMs: 1000 });
+
+  await assert.rejects(hub.call("GET", "/topics", {}), TypeError);
+  await assert.rejects(hub.call("NO METHOD", "/topics"), TypeError);
+  assert.equal(node.mock.callCount(), 0);
+});
+
+test("a redirect is not followed", async (t) => {
+  const node = t.mock.fn((_, response) => response.writeHead(307, { location: "/elsewhere" }).end());
+  const hub = await client(t, [node]);
+
+  await assert.rejects(hub.send("b", "t", 1), { name: "NotAcceptedError", status: 307 });
+  assert.equal(node.mock.callCount(), 1);
+});
+
 test("a Retry-After beyond the timeout fails without another attempt", async (t) => {
   const node = t.mock.fn(problem(429, "HUB-1210", { retry_after_ms: 31_000 }));
   await assert.rejects((await client(t, [node])).send("b", "t", 1), { name: "NotAcceptedError" });

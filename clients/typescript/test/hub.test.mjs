@@ -139,6 +139,10 @@ test("content that JSON would empty is refused", async () => {
   const hub = server.client("a");
   for (const value of [
     Promise.resolve(1),
+    { then() {} },
+    { then() {}, toJSON: () => "a query" },
+    { toJSON: () => NaN },
+    [{ deep: [Infinity] }],
     new Map([[1, 2]]),
     new Set([1]),
     NaN,

@@ -88,11 +88,12 @@ test("a consumer announces its start until a poll has succeeded", async (t) => {
   const hub = await pullService(server, "fresh");
   const announcements = [];
   const realFetch = fetch;
-  t.mock.method(globalThis, "fetch", (request, options) => {
-    if (!request.url.endsWith("/fresh/receive")) return realFetch(request, options);
+  t.mock.method(globalThis, "fetch", (url, options) => {
+    const request = new Request(url, options);
+    if (!request.url.endsWith("/fresh/receive")) return realFetch(request);
 
     announcements.push(request.headers.get("hub-consumer-started"));
-    return announcements.length === 1 ? new Response(null, { status: 404 }) : realFetch(request, options);
+    return announcements.length === 1 ? new Response(null, { status: 404 }) : realFetch(request);
   });
 
   await hub.send("fresh", "gold.charge", 1);
