@@ -17,7 +17,7 @@ from ._errors import (
     UnknownOutcomeError,
     describe,
 )
-from ._json import dumps, loads
+from ._json import dump_bytes, loads
 from ._tracing import inherited
 
 logger = logging.getLogger("message_hub")
@@ -41,7 +41,7 @@ class Failover:
         self._call = call
         # A call that outlasts a test must not follow its client to another hub.
         self._urls = config.urls
-        self._body = None if call.body is None else dumps(call.body).encode()
+        self._body = None if call.body is None else dump_bytes(call.body)
         may_send = call.method == "POST" and call.path.startswith(_SENDING_PATHS)
         self._inherited = inherited().headers() if may_send else {}
         timeout = call.timeout or config.timeout + call.wait

@@ -44,10 +44,14 @@ def _parse_int(digits: str) -> int | Decimal:
 
 
 def dumps(value: object) -> str:
-    """Compact JSON. Refuses NaN, which JSON does not have."""
+    return dump_bytes(value).decode()
+
+
+def dump_bytes(value: object) -> bytes:
+    """Compact JSON in UTF-8. Refuses NaN, which JSON does not have."""
     text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_encode)
     # Half of a surrogate pair has no UTF-8 form, but a JSON escape.
-    return text.encode(errors="backslashreplace").decode()
+    return text.encode(errors="backslashreplace")
 
 
 def _encode(value: object) -> object:
