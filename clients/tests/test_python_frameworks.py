@@ -106,8 +106,9 @@ def test_fastapi_passes_the_test_of_its_page(tmp_path, monkeypatch):
 
 def test_the_saga_participant_of_the_manual_passes_the_test_of_its_compensation(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.S)
-    names = vars(message_hub) | {"secret": SECRET, "deliver": deliver}
+    text = (ROOT / "docs/python.md").read_text() + (ROOT / "docs/reference/python.md").read_text()
+    blocks = re.findall(r"```python\n(.*?)```", text, re.S)
+    names = vars(message_hub) | {"deliver": deliver}
     for marker in ("wallet.db", "def refund", "def test_a_refund"):
         [block] = [block for block in blocks if marker in block]
         exec(block, names)
