@@ -62,6 +62,8 @@ pub enum Event {
     Branch { id: String, participant: String, state: BranchState },
     /// A client has learned the outcome of a saga.
     SagaEnded { key: String, steps: Vec<Step>, completed: bool },
+    /// The end message of a saga has reached its sender.
+    SagaAnnounced { key: String, id: String, completed: bool },
     /// A schedule was to fire in each second from `first` to `last`, in Unix time.
     Scheduled { first: i64, last: i64 },
     /// The run that was due in this `second` has arrived, so many seconds `late`.

@@ -14,6 +14,7 @@ mod progress;
 mod replicas;
 mod replies;
 mod resources;
+mod saga_ends;
 mod sagas;
 mod schedules;
 #[cfg(test)]
@@ -34,7 +35,7 @@ const CLOCK_TOLERANCE: Time = SECOND / 4;
 
 type Check = fn(&Index<'_>) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 14] = [
+const CHECKS: [(&str, Check); 15] = [
     ("nothing acknowledged is lost", delivery::check),
     ("each key has one id", identity::check),
     ("nothing withdrawn or held back arrives", withdrawal::check),
@@ -43,6 +44,7 @@ const CHECKS: [(&str, Check); 14] = [
     ("a reply is the target's", replies::check),
     ("transactions are atomic", transactions::check),
     ("sagas complete or compensate", sagas::check),
+    ("each saga has one end message, with its outcome", saga_ends::check),
     ("each run of a schedule has one id", schedules::check),
     ("work goes on after the faults", progress::check),
     ("work goes on during a fault that spares a majority", availability::check),

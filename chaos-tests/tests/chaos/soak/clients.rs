@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::content::{Content, Trouble};
-use super::services::{CHECK_BACK_PATH, decision};
+use super::services::{CHECK_BACK_PATH, SAGA_END_TYPE, decision};
 use super::world::{
     ARCHIVE, BALANCE, DEFERRING, PULLED, PUSHED, SLOW, STRICT, SUBSCRIBERS, TOPIC, World, change,
 };
@@ -77,20 +77,23 @@ impl<'a> Job<'a> {
 
     /// Records that a message is about to be sent, and returns it as JSON.
     fn announce(&self, key: &str, trouble: Option<Trouble>) -> Value {
-        let (target, bytes) = match self.work {
-            Work::Strict => (STRICT, 200),
-            Work::Publication => (TOPIC, 200),
-            Work::Pulled => (PULLED, 200),
-            Work::Deferred => (DEFERRING, 200),
-            Work::Slow => (SLOW, 200),
-            Work::Backlog => (ARCHIVE, 2_000),
-            _ => (PUSHED, 200),
+        let target = match self.work {
+            Work::Strict => STRICT,
+            Work::Publication => TOPIC,
+            Work::Pulled => PULLED,
+            Work::Deferred => DEFERRING,
+            Work::Slow => SLOW,
+            Work::Backlog => ARCHIVE,
+            _ => PUSHED,
         };
+        // The built-in store compresses the larger ones.
+        let bytes = if self.work == Work::Backlog || self.number.is_multiple_of(2) { 2_000 } else { 200 };
+        let content = Content::new(key, trouble, self.tenant(), bytes);
         let is_keyed = matches!(self.work, Work::Ordered | Work::Strict | Work::Publication);
         let ordering_key = is_keyed.then(|| format!("{:?}-{}", self.work, self.number % ORDERING_KEYS));
         let delay = u64::from(self.work == Work::Cancelled);
 
-        let mut body = json!({ "target_service": target, "message_type": "soak", "content": Content::new(key, trouble, bytes) });
+        let mut body = json!({ "target_service": target, "message_type": "soak", "content": content, "tenant": self.tenant() });
         if is_keyed {
             body["ordering_key"] = json!(ordering_key);
         }
@@ -108,6 +111,15 @@ impl<'a> Job<'a> {
             delay,
         }));
         body
+    }
+
+    /// One tenant has most of the work, so the others go ahead of it. The messages of an ordering key have different ones.
+    fn tenant(&self) -> Option<String> {
+        match self.number % 5 {
+            0 => None,
+            1 => Some(format!("small-{}", self.number)),
+            _ => Some("large".to_owned()),
+        }
     }
 
     /// The message of a job that has only one.
@@ -276,7 +288,8 @@ impl<'a> Job<'a> {
             let is_pivot = index == SAGA_STEPS - 1;
             let action = format!("{}.do-{index}", self.key);
             let compensation = (!is_pivot).then(|| format!("{}.undo-{index}", self.key));
-            let flaky = (self.number % 7 == index).then_some(Trouble::FailsOnce);
+            let failure = if index == 0 { Trouble::NoHandler } else { Trouble::FailsOnce };
+            let flaky = (self.number % 7 == index).then_some(failure);
             let rejected = (self.number % (2 * SAGA_STEPS) == index).then_some(Trouble::Rejected);
 
             definitions.push(json!({
@@ -289,7 +302,8 @@ impl<'a> Job<'a> {
             steps.push(Step { action, compensation });
         }
 
-        let body = json!({ "steps": definitions });
+        let on_end = json!({ "message_type": SAGA_END_TYPE, "context": self.key });
+        let body = json!({ "steps": definitions, "on_end": on_end, "tenant": self.tenant() });
         let ended = wait::until("the saga ends", DELIVERY_TIMEOUT, async || {
             let response = self.post("/sagas?wait=3", &body).await?;
             if response.is_success() {

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Content {
     key: String,
     trouble: Option<Trouble>,
+    /// The tenant that the message must arrive with.
+    tenant: Option<String>,
     /// The key, again and again.
     filler: String,
 }
@@ -15,6 +17,8 @@ pub(super) struct Content {
 pub(super) enum Trouble {
     /// The first attempt fails.
     FailsOnce,
+    /// The first attempt fails. If it is pushed, the target says that it has no handler for the type.
+    NoHandler,
     /// The first attempt makes a dead letter.
     RejectedOnce,
     /// Every attempt is rejected.
@@ -30,6 +34,7 @@ impl Trouble {
     pub(super) fn of(number: usize) -> Option<Self> {
         match number % 31 {
             1 | 17 => Some(Self::FailsOnce),
+            5 | 18 => Some(Self::NoHandler),
             2 => Some(Self::Abandoned),
             3 => Some(Self::RejectedOnce),
             4 => Some(Self::Slow),
@@ -39,8 +44,8 @@ impl Trouble {
 }
 
 impl Content {
-    pub(super) fn new(key: &str, trouble: Option<Trouble>, bytes: usize) -> Self {
-        Self { key: key.to_owned(), trouble, filler: key.repeat(bytes / key.len()) }
+    pub(super) fn new(key: &str, trouble: Option<Trouble>, tenant: Option<String>, bytes: usize) -> Self {
+        Self { key: key.to_owned(), trouble, tenant, filler: key.repeat(bytes / key.len()) }
     }
 }
 
@@ -51,6 +56,7 @@ pub(super) struct Delivery {
     pub(super) target_service: String,
     attempt: u32,
     publication_id: Option<String>,
+    tenant: Option<String>,
     content: Content,
 }
 
@@ -63,6 +69,9 @@ impl Delivery {
         let Content { key, filler, .. } = &self.content;
         if filler.is_empty() || !filler.as_bytes().chunks(key.len()).all(|chunk| chunk == key.as_bytes()) {
             return Event::Unexpected(format!("the content has changed: {self:?}"));
+        }
+        if self.tenant != self.content.tenant {
+            return Event::Unexpected(format!("{key} has arrived with the tenant {:?}", self.tenant));
         }
         Event::Arrived {
             attempt: self.attempt(),
@@ -79,7 +88,7 @@ impl Delivery {
 
     pub(super) fn answer(&self) -> Answer {
         match self.trouble() {
-            Some(Trouble::FailsOnce) => Answer::Failed,
+            Some(Trouble::FailsOnce | Trouble::NoHandler) => Answer::Failed,
             Some(Trouble::RejectedOnce | Trouble::Rejected) => Answer::Rejected,
             Some(Trouble::Abandoned | Trouble::Slow) | None => Answer::Done,
         }

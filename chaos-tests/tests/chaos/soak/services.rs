@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use super::consumers::{self, LEASE_SECONDS};
-use super::content::Delivery;
+use super::content::{Delivery, Trouble};
 use super::world::{DEFERRING, SLOW, World};
 use crate::patterns::server::serve;
 
@@ -27,6 +27,7 @@ const SLOW_WORKERS: usize = 2;
 
 /// A sender's decision and the message's key follow, so that a check-back carries its own answer.
 pub(super) const CHECK_BACK_PATH: &str = "/check/";
+pub(super) const SAGA_END_TYPE: &str = "soak.ended";
 
 /// Runs until it is dropped.
 pub(super) async fn serve_pushes(world: &World) -> anyhow::Result<()> {
@@ -67,6 +68,15 @@ async fn respond(
         return Ok(Response::default());
     }
 
+    if body["message_type"] == SAGA_END_TYPE {
+        history.record(Event::SagaAnnounced {
+            key: String::deserialize(&body["content"]["context"])?,
+            id: String::deserialize(&body["id"])?,
+            completed: body["content"]["status"] == "completed",
+        });
+        return Ok(Response::default());
+    }
+
     let delivery = Delivery::deserialize(body)?;
     history.record(delivery.arrival());
     if delivery.target_service == DEFERRING {
@@ -82,14 +92,19 @@ async fn respond(
     }
 
     let (attempt, answer) = (delivery.attempt(), delivery.answer());
-    let status = match answer {
-        Answer::Done => 200,
-        Answer::Failed => 500,
-        Answer::Rejected => 422,
+    let response = Response::builder();
+    let response = match answer {
+        Answer::Done => response.status(200),
+        // Without the header, this status would reject the message.
+        Answer::Failed if delivery.trouble() == Some(Trouble::NoHandler) => {
+            response.status(422).header("hub-unreadable", "type")
+        }
+        Answer::Failed => response.status(500),
+        Answer::Rejected => response.status(422),
     };
     let reply = attempt.key.clone();
     history.record(Event::Answered { attempt, answer });
-    Ok(Response::builder().status(status).body(reply)?)
+    Ok(response.body(reply)?)
 }
 
 /// What a sender has decided about a held message.

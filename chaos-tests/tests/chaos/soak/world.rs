@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::patterns::api::Api;
 
 /// The subject of the cluster's token.
-const SENDER: &str = "sender";
+pub(super) const SENDER: &str = "sender";
 pub(super) const PUSHED: &str = "pushed";
 pub(super) const STRICT: &str = "strict";
 pub(super) const DEFERRING: &str = "deferring";
