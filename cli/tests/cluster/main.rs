@@ -23,6 +23,7 @@ mod probes;
 mod process;
 mod quorum_loss;
 mod recovery;
+mod registration_fields;
 mod repairs;
 mod replicas;
 mod sagas;
