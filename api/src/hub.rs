@@ -22,7 +22,9 @@ use prometheus::Registry;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::audit_quota::AuditQuota;
 use crate::auth::Access;
+use crate::current_stats::CurrentStats;
 use crate::extract::Caller;
 use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
@@ -30,8 +32,6 @@ use crate::options::Options;
 use crate::problem::Problem;
 use crate::request_log::RequestLog;
 use crate::traffic::Traffic;
-use crate::v1::consumer::AuditQuota;
-use crate::v1::stats::CurrentStats;
 use crate::wait_slots::{WaitSlot, WaitSlots};
 
 /// The control group, to which the API proposes commands.

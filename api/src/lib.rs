@@ -1,8 +1,10 @@
 //! The HTTP API.
 
+mod audit_quota;
 pub mod auth;
 mod branch_vote;
 mod challenge;
+mod current_stats;
 pub mod enums;
 mod extract;
 pub mod health;

@@ -63,4 +63,4 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -12,12 +12,12 @@ use uuid::Uuid;
 pub(super) const STOCK_URL: &str = "http://10.0.0.1";
 
 /// The time this many seconds after the service has registered.
-pub(super) fn at(second: i64) -> Timestamp {
+pub(crate) fn at(second: i64) -> Timestamp {
     Timestamp::from_millis(1_800_000_000_000 + second * 1_000)
 }
 
 /// The state after the service `stock` has registered, and these commands have followed at their seconds.
-pub(super) fn with_stock(kind: CheckKind, commands: Vec<(i64, Command)>) -> State {
+pub(crate) fn with_stock(kind: CheckKind, commands: Vec<(i64, Command)>) -> State {
     let registration = Registration {
         name: "stock".parse().unwrap(),
         version: None,

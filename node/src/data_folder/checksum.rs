@@ -7,8 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use hub_core::hash::StableHash;
 
+use super::IDENTITY_FILE;
+use super::files::replace_atomically;
 use super::owner::chown_to_folder_owner;
-use super::{IDENTITY_FILE, replace_atomically};
 
 pub(super) const FILE: &str = "identity.sum";
 

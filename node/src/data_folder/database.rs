@@ -7,7 +7,7 @@ use hub_storage::copy::Origin;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{read_json, write_json};
+use super::files::{read_json, write_json};
 use crate::error::CodedError;
 
 pub(super) const FILE: &str = "database.json";

@@ -1,17 +1,19 @@
-//! The data folder: who may use it, which node owns it, and how old data is set aside.
+//! The data folder: what it contains, and which node owns it.
 
 mod checksum;
 mod database;
+mod files;
+mod lock;
 pub mod owner;
+mod permissions;
 mod promise;
 mod successor;
 #[cfg(test)]
 mod tests;
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
 pub use database::DatabasePin;
@@ -23,6 +25,10 @@ pub use promise::PromiseStore;
 use serde::{Deserialize, Serialize};
 pub use successor::Successor;
 
+pub(crate) use self::files::write_json;
+use self::files::{create_folder_durably, read_json, sync_folder, write_synced};
+use self::lock::lock;
+use self::permissions::set_private_umask;
 use crate::error::CodedError;
 use crate::identity::{Identity, VERSION};
 use crate::store_kind::StoreKind;
@@ -33,8 +39,6 @@ const ENDPOINTS_FILE: &str = "endpoints.json";
 pub(crate) const KEY_SET_PREFIX: &str = "jwks-";
 pub(crate) const RETENTION_FILE: &str = "retention.json";
 const LOCK_FILE: &str = "lock";
-/// The permission bits of other users.
-const OTHERS_MODE_MASK: u32 = 0o077;
 
 /// The addresses of a running node, written once it has bound its ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +87,7 @@ impl DataFolder {
         if !folder.has_data() {
             successor::finish_take_over(&folder.path)?;
         }
-        if let Err(error) = folder.restrict_permissions() {
+        if let Err(error) = permissions::restrict(&folder.path) {
             tracing::warn!(folder = %folder.path.display(), %error, "other users may be able to read the data folder");
         }
         folder.identity = folder.read_identity()?;
@@ -238,29 +242,6 @@ impl DataFolder {
         })
     }
 
-    /// Removes the access that earlier versions left to other users. The folder itself may be a volume that is managed
-    /// elsewhere, or contain other data. In that case, the hub must not change its mode.
-    fn restrict_permissions(&self) -> io::Result<()> {
-        let mut all_ours = true;
-        for entry in fs::read_dir(&self.path)? {
-            let entry = entry?;
-            if is_hub_entry(&entry.file_name().to_string_lossy()) {
-                make_private(&entry.path())?;
-            } else {
-                all_ours = false;
-            }
-        }
-        let found = fs::symlink_metadata(&self.path)?;
-        if all_ours && is_owned_by_process(&found) {
-            return clear_others_bits(&self.path, &found);
-        }
-        if found.mode() & OTHERS_MODE_MASK != 0 {
-            let folder = self.path.display();
-            tracing::warn!(%folder, "other users can access the data folder; its mode is left as is");
-        }
-        Ok(())
-    }
-
     fn read_identity(&self) -> Result<Option<Identity>, CodedError> {
         #[derive(Deserialize)]
         struct OnlyVersion {
@@ -308,19 +289,6 @@ fn move_aside(path: &Path, now: Timestamp) -> Result<Option<PathBuf>, CodedError
     Ok(Some(aside))
 }
 
-/// Reads a small JSON file; `None` if it does not exist.
-fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, CodedError> {
-    let failed =
-        |code, error| CodedError::new(code, format!("{} cannot be read", path.display())).with_source(error);
-    match fs::read_to_string(path) {
-        Ok(text) => serde_json::from_str(&text)
-            .map(Some)
-            .map_err(|error| failed(code::DAMAGED, io::Error::from(error))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed(Code::of_io(&error), error)),
-    }
-}
-
 /// Saves the identity from any part of the node.
 #[derive(Clone, Debug)]
 pub struct IdentityWriter(PathBuf);
@@ -344,31 +312,6 @@ fn save(folder: &Path, identity: &Identity) -> Result<(), CodedError> {
     checksum::remove(folder).map_err(failed)?;
     write_json(folder, IDENTITY_FILE, identity)?;
     checksum::write(folder).map_err(failed)
-}
-
-/// Replaces a small JSON file as [`replace_atomically`] does.
-pub(crate) fn write_json(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), CodedError> {
-    let written = serde_json::to_vec_pretty(content)
-        .map_err(io::Error::from)
-        .and_then(|bytes| replace_atomically(folder, name, &bytes));
-    written.map_err(|error| {
-        let detail = format!("cannot write {}", folder.join(name).display());
-        CodedError::new(Code::of_io(&error), detail).with_source(error)
-    })
-}
-
-/// Replaces a file atomically, even if power is lost.
-fn replace_atomically(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = folder.join(format!(".{name}.new"));
-    write_synced(&temporary, bytes)?;
-    fs::rename(&temporary, folder.join(name))?;
-    sync_folder(folder)
-}
-
-/// From now on, only the user of this process can access the files that it creates. The database and the logs create their
-/// own files, so setting a mode for each file would not cover them all.
-fn set_private_umask() {
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
 /// Whether the hub creates entries of this name in a data folder.
@@ -414,34 +357,6 @@ pub fn first_entry(path: &Path) -> io::Result<Option<OsString>> {
     Ok(None)
 }
 
-/// Whether it belongs to the user of this process.
-fn is_owned_by_process(found: &fs::Metadata) -> bool {
-    found.uid() == rustix::process::geteuid().as_raw()
-}
-
-/// Removes the access of other users to a file, or to a folder and everything in it. Links are not followed.
-fn make_private(path: &Path) -> io::Result<()> {
-    let found = fs::symlink_metadata(path)?;
-    if found.is_symlink() || !is_owned_by_process(&found) {
-        return Ok(());
-    }
-    clear_others_bits(path, &found)?;
-    if found.is_dir() {
-        for entry in fs::read_dir(path)? {
-            make_private(&entry?.path())?;
-        }
-    }
-    Ok(())
-}
-
-fn clear_others_bits(path: &Path, found: &fs::Metadata) -> io::Result<()> {
-    let mode = found.mode();
-    if mode & OTHERS_MODE_MASK == 0 {
-        return Ok(());
-    }
-    fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7777 & !OTHERS_MODE_MASK))
-}
-
 /// Checks that a data folder that does not exist yet can be created. Returns the folder in which it would be created.
 ///
 /// # Errors
@@ -457,59 +372,4 @@ pub fn check_creatable(path: &Path) -> Result<PathBuf, CodedError> {
     let made = fs::create_dir(&probe).and_then(|()| fs::remove_dir(&probe));
     made.map_err(|error| refused(above, error))?;
     Ok(above.to_owned())
-}
-
-/// Creates a folder and its missing parents, each durable in its own parent.
-fn create_folder_durably(path: &Path) -> io::Result<()> {
-    if !path.is_dir() {
-        if let Some(above) = path.parent().filter(|above| !above.as_os_str().is_empty()) {
-            create_folder_durably(above)?;
-        }
-        match fs::create_dir(path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            // Unless another process has just created the folder, there is a file in its place.
-            Err(_) if !path.is_dir() => return Err(io::ErrorKind::NotADirectory.into()),
-            _ => {}
-        }
-    }
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    // The folder above may belong to another user. It then existed before, so its entry is already durable.
-    match sync_folder(above) {
-        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
-/// Locks the folder for this process. The file shows operators which process holds the lock.
-fn lock(folder: &Path) -> Result<File, CodedError> {
-    let path = folder.join(LOCK_FILE);
-    let failed = |error: io::Error| {
-        CodedError::new(Code::of_io(&error), format!("cannot lock {}", path.display())).with_source(error)
-    };
-    let mut file =
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).map_err(failed)?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut holder = String::new();
-            let _ = file.read_to_string(&mut holder);
-            let detail = format!("process {} is using the data folder {}", holder.trim(), folder.display());
-            return Err(CodedError::new(code::IDENTITY_TAKEN, detail));
-        }
-        Err(TryLockError::Error(error)) => return Err(failed(error)),
-    }
-    // Otherwise a check by root would keep out the node, which runs as another user.
-    owner::chown_to_folder_owner(&file, folder).map_err(failed)?;
-    file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())).map_err(failed)?;
-    Ok(file)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{read_json, write_json};
+use super::files::{read_json, write_json};
 use crate::error::CodedError;
 
 pub(super) const FILE: &str = "promise.json";

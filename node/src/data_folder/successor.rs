@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use hub_core::error::Code;
 use hub_core::time::Timestamp;
 
-use super::{IDENTITY_FILE, lock, move_aside, read_json, sync_folder, write_json};
+use super::files::{read_json, sync_folder, write_json};
+use super::lock::lock;
+use super::{IDENTITY_FILE, move_aside};
 use crate::error::CodedError;
 use crate::identity::Identity;
 

@@ -1,5 +1,7 @@
 //! Data folders in every state: in use, damaged, partly changed.
 
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
 use super::*;
 
 #[test]

@@ -1,9 +1,6 @@
 //! Records what an operator does as the consumer of another service's messages.
 
-use std::collections::HashMap;
-
 use hub_core::id::{MessageId, ServiceName};
-use parking_lot::Mutex;
 
 use crate::auth::Access;
 use crate::hub::Hub;
@@ -13,30 +10,6 @@ use crate::v1::control::{ChangeRequest, write_audit_records};
 /// How many messages a node records in a minute for each caller, service and action. Workers that run with an operator's token
 /// would otherwise fill the store with audit records.
 const MAX_PER_MINUTE: u64 = 10;
-
-/// Counts the messages of the current minute.
-#[derive(Debug, Default)]
-pub(crate) struct AuditQuota(Mutex<MinuteCounts>);
-
-#[derive(Debug, Default)]
-struct MinuteCounts {
-    minute: i64,
-    counts: HashMap<(String, ServiceName, &'static str), u64>,
-}
-
-impl AuditQuota {
-    /// Counts a message, and returns how many came before it.
-    fn count(&self, minute: i64, subject: &str, service: &ServiceName, action: &'static str) -> u64 {
-        let mut current = self.0.lock();
-        if current.minute != minute {
-            *current = MinuteCounts { minute, ..MinuteCounts::default() };
-        }
-
-        let count = current.counts.entry((subject.to_owned(), service.clone(), action)).or_default();
-        *count += 1;
-        *count - 1
-    }
-}
 
 /// The messages of one call that get audit records, as those of [`ChangeRequest::audited`].
 pub(super) struct ConsumerAudit<'a> {

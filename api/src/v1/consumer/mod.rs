@@ -18,7 +18,6 @@ use hub_core::port::Consistency;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(crate) use self::audit::AuditQuota;
 pub(super) use self::restored::shorten_leases;
 use super::message::no_message;
 use crate::extract::{Caller, Params};

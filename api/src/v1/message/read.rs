@@ -23,6 +23,7 @@ use super::search::{FoundMessages, search};
 use super::view::{CancelledView, message_response, search_response};
 use super::waiting::{HeldBy, explain_expiry, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView};
+use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, HalfClose, Params, message_id};
 use crate::hub::Hub;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
@@ -31,7 +32,7 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
-use crate::v1::stats::{CurrentStats, LimitedBy};
+use crate::v1::stats::LimitedBy;
 
 /// How long a message in a final state stays in the shared cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);

@@ -20,11 +20,12 @@ use hub_types::enums::OutboxStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::current_stats::Polls;
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::ownership::Reach;
 use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
-use crate::v1::stats::{LimitedBy, OutboxView, Polls};
+use crate::v1::stats::{LimitedBy, OutboxView};
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(60);

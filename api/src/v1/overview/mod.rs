@@ -28,7 +28,7 @@ use self::findings::{
     retries_finding, sort,
 };
 use super::control::read;
-use super::stats::CurrentStats;
+use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;

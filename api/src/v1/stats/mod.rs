@@ -1,10 +1,8 @@
 //! Traffic statistics: who sends to whom, how much, and how much of it fails.
 
 mod bottlenecks;
-mod current;
 mod flows;
 mod outboxes;
-mod polls;
 mod snapshot;
 mod view;
 
@@ -19,9 +17,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(super) use self::bottlenecks::LimitedBy;
-pub(crate) use self::current::CurrentStats;
 pub(super) use self::outboxes::OutboxView;
-pub(super) use self::polls::Polls;
 use self::snapshot::Snapshot;
 use self::view::{ServiceStats, ServiceStatsPage, StatsView};
 use super::circuit_breaker::EffectiveState;

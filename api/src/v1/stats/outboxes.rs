@@ -17,7 +17,7 @@ use hub_types::relay::{RelayReportInput, RelayReportView};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::CurrentStats;
+use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, Params, read_priority_body};
 use crate::hub::Hub;
 use crate::json;

@@ -3,23 +3,20 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::join;
 use hub_core::control::State;
 use hub_core::id::ServiceName;
-use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::registry::CheckKind;
 use hub_core::stats::{Counts, FlowCounts, NodeReport, Outboxes, Query, Range, Report, Step};
 
-use super::polls::Polls;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
-use super::{LimitedBy, OutboxView, current};
+use super::{LimitedBy, OutboxView};
+use crate::current_stats::{self, Polls, fetch_reports};
 use crate::hub::Hub;
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::overview::{BacklogsAndWaits, Severity, read_backlogs};
 use crate::v1::service::ServiceStatus;
 
-/// How long to wait for a node's report.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The share of recent attempts that must fail for a flow to be failing.
 const FAILING_RATIO: f64 = 0.05;
 /// The share from which that is critical.
@@ -45,7 +42,7 @@ impl Snapshot {
         let members = hub.cluster.status().nodes;
         let (reports, backlogs) = join(fetch_reports(hub, &members, &query), read_backlogs(hub)).await;
         let polls = Polls::of(&members, &reports, now);
-        let outboxes = current::outboxes(&members, &reports);
+        let outboxes = current_stats::outboxes(&members, &reports);
 
         let mut report = Report::empty(range);
         let mut nodes = Vec::new();
@@ -188,20 +185,4 @@ impl Snapshot {
             });
         points.filter(|(_, seconds)| *seconds >= 1.0).map(|(accepted, seconds)| accepted / seconds).collect()
     }
-}
-
-/// The report of each node, in their order.
-pub(super) async fn fetch_reports(
-    hub: &Hub,
-    nodes: &[NodeStatus],
-    query: &Query,
-) -> Vec<Result<NodeReport, PeerQueryError>> {
-    join_all(nodes.iter().map(|node| fetch_report(hub, node, query))).await
-}
-
-async fn fetch_report(hub: &Hub, node: &NodeStatus, query: &Query) -> Result<NodeReport, PeerQueryError> {
-    if !node.live {
-        return Err(PeerQueryError::Unreachable);
-    }
-    hub.node_stats.report(node.id, query, REPORT_TIMEOUT).await
 }

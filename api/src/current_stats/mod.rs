@@ -1,22 +1,26 @@
 //! What the nodes know about the present: bottlenecks, polls and outboxes.
 
+mod polls;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, Report};
 
-use super::Polls;
-use super::snapshot::fetch_reports;
+pub(crate) use self::polls::Polls;
 use crate::hub::Hub;
 
 /// The nodes are asked at most this often, however many clients call.
 const CACHE_TTL: Duration = Duration::from_secs(1);
+/// How long to wait for a node's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct CurrentStats {
-    pub(in crate::v1) bottlenecks: Bottlenecks,
-    pub(in crate::v1) polls: Polls,
+    pub(crate) bottlenecks: Bottlenecks,
+    pub(crate) polls: Polls,
     pub(crate) outboxes: Outboxes,
 }
 
@@ -37,7 +41,7 @@ impl CurrentStats {
     }
 
     /// For routes that programs call often.
-    pub(in crate::v1) async fn cached(hub: &Hub) -> Arc<Self> {
+    pub(crate) async fn cached(hub: &Hub) -> Arc<Self> {
         let mut cached = hub.current_stats.lock().await;
         if let Some((at, stats)) = &*cached
             && hub.clock.instant().saturating_duration_since(*at) < CACHE_TTL
@@ -52,7 +56,7 @@ impl CurrentStats {
 }
 
 /// From the report of each node.
-pub(super) fn outboxes(nodes: &[NodeStatus], reports: &[Result<NodeReport, PeerQueryError>]) -> Outboxes {
+pub(crate) fn outboxes(nodes: &[NodeStatus], reports: &[Result<NodeReport, PeerQueryError>]) -> Outboxes {
     let complete_for = nodes.iter().zip(reports).map(|(node, report)| match report {
         Ok(report) if report.traffic.relays.is_some() => report.uptime,
         Err(_) if !node.live => node.last_seen_ago.unwrap_or(Duration::MAX),
@@ -61,4 +65,20 @@ pub(super) fn outboxes(nodes: &[NodeStatus], reports: &[Result<NodeReport, PeerQ
     let relays = reports.iter().flatten().flat_map(|report| report.traffic.relays.iter().flatten());
 
     Outboxes::new(relays.cloned().collect(), complete_for.min().unwrap_or_default())
+}
+
+/// The report of each node, in their order.
+pub(crate) async fn fetch_reports(
+    hub: &Hub,
+    nodes: &[NodeStatus],
+    query: &Query,
+) -> Vec<Result<NodeReport, PeerQueryError>> {
+    join_all(nodes.iter().map(|node| fetch_report(hub, node, query))).await
+}
+
+async fn fetch_report(hub: &Hub, node: &NodeStatus, query: &Query) -> Result<NodeReport, PeerQueryError> {
+    if !node.live {
+        return Err(PeerQueryError::Unreachable);
+    }
+    hub.node_stats.report(node.id, query, REPORT_TIMEOUT).await
 }

@@ -16,7 +16,7 @@ const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// The last polls in the whole cluster.
 #[derive(Debug, Default)]
-pub(in crate::v1) struct Polls {
+pub(crate) struct Polls {
     now: Timestamp,
     last: HashMap<ServiceName, Timestamp>,
     /// Earlier polls may be forgotten: a node has started or stopped then.
@@ -27,7 +27,7 @@ pub(in crate::v1) struct Polls {
 
 impl Polls {
     /// From the report of each node.
-    pub(super) fn of(
+    pub(crate) fn of(
         nodes: &[NodeStatus],
         reports: &[Result<NodeReport, PeerQueryError>],
         now: Timestamp,
@@ -58,12 +58,12 @@ impl Polls {
     }
 
     /// Whether a consumer of the service has just polled.
-    pub(in crate::v1) fn is_polled(&self, service: &ServiceName) -> bool {
+    pub(crate) fn is_polled(&self, service: &ServiceName) -> bool {
         self.last.get(service).is_some_and(|last| self.now.since(*last) <= MAX_POLL_GAP)
     }
 
     /// Since when nobody has polled, if the service's messages wait for that reason. `wait` is that of its first due message.
-    pub(in crate::v1) fn unpolled_since(
+    pub(crate) fn unpolled_since(
         &self,
         service: &Service,
         backlog: &Backlog,

@@ -1,6 +1,9 @@
 //! The layers around all routes, from outside to inside: CORS, compression, `handle_request` (the limit on requests in flight,
-//! tracing, panics, problems, metrics and the log), `If-None-Match`, and wall-clock dates. A page of the console counts as one
-//! request, together with its calls of the API.
+//! tracing, panics, problems, metrics and the log), `If-None-Match`, and wall-clock dates.
+
+mod compression;
+mod not_modified;
+mod page;
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -9,25 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::header::{
-    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HOST, IF_NONE_MATCH,
-};
+use axum::http::header::{ALLOW, CONTENT_TYPE, HOST};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, Version};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use hub_core::error::code;
 use hub_core::time::with_dates;
-use parking_lot::Mutex;
 use tower::util::MapRequestLayer;
-use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
-use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove};
 use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
-use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace, has_current_etag};
+pub(crate) use self::not_modified::SkipNotModified;
+use self::not_modified::handle_if_none_match;
+pub(crate) use self::page::with_page_context;
+use self::page::{PAGE, PageContext, PageRejection};
+use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace};
 use crate::hub::Hub;
 use crate::long_poll::WaitTime;
 use crate::problem::{PROBLEM_JSON, Problem};
@@ -41,8 +41,8 @@ pub(crate) fn with_middleware<S: Clone + Send + Sync + 'static>(
 ) -> Router<S> {
     // As one layer: each call of `Router::layer` costs every request further allocations.
     let layers = (
-        MapRequestLayer::new(allow_identity_encoding),
-        compression(),
+        MapRequestLayer::new(compression::allow_identity_encoding),
+        compression::layer(),
         from_fn_with_state(Arc::clone(hub), handle_request),
     );
     let router = router.layer(layers);
@@ -69,41 +69,6 @@ fn cors(origins: &[String]) -> Option<CorsLayer> {
     })
 }
 
-/// Ignores that a client refuses uncompressed responses. Otherwise, the compression layer could replace any response with "not
-/// acceptable", even one that says that a message was accepted.
-fn allow_identity_encoding(mut request: Request) -> Request {
-    if let Some(accepted) = request.headers().get(ACCEPT_ENCODING).and_then(strip_identity_exclusions) {
-        request.headers_mut().insert(ACCEPT_ENCODING, accepted);
-    }
-    request
-}
-
-/// The value without the parts that refuse `identity` or everything else; `None` if there are no such parts.
-fn strip_identity_exclusions(value: &HeaderValue) -> Option<HeaderValue> {
-    let text = value.to_str().ok()?;
-    let refuses = |part: &&str| {
-        let (name, quality) = part.split_once(';').unwrap_or((part, ""));
-        let zero = quality.trim().to_ascii_lowercase().strip_prefix("q=").and_then(|q| q.parse().ok())
-            == Some(0.0_f32);
-        zero && matches!(name.trim().to_ascii_lowercase().as_str(), "*" | "identity")
-    };
-    text.split(',').any(|part| refuses(&part)).then_some(())?;
-    let left: Vec<&str> = text.split(',').filter(|part| !refuses(part)).collect();
-    HeaderValue::from_str(&left.join(",")).ok()
-}
-
-/// Smaller responses fit into one packet, so compressing them gains nothing.
-const MIN_COMPRESSED_BYTES: u64 = 1_400;
-
-/// Compresses all but event streams, which must not wait for a full buffer, and backups, which are compressed already.
-fn compression() -> CompressionLayer<impl Predicate> {
-    let predicate = SizeAbove::new(MIN_COMPRESSED_BYTES)
-        .and(NotForContentType::SSE)
-        .and(NotForContentType::IMAGES)
-        .and(NotForContentType::const_new("application/octet-stream"));
-    CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(predicate)
-}
-
 /// `Hub-Node`: the node that answered.
 const HUB_NODE: HeaderName = HeaderName::from_static("hub-node");
 
@@ -115,66 +80,6 @@ const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
 
 /// Operators need these most when the node is overloaded.
 const EMERGENCY_PATHS: [&str; 2] = ["/api/v1/circuit-breakers", "/api/v1/revocations"];
-
-tokio::task_local! {
-    /// The page for people that this task makes.
-    static PAGE: Arc<PageContext>;
-}
-
-/// A page for people while it is made. The console calls the API in this process. These calls belong to the request for the page:
-/// they do not count towards the limit on requests in flight, and are neither counted nor logged as further requests.
-struct PageContext {
-    /// The trace id of the request for the page. Problems on the page show it, so that people find the request in the log.
-    id: Option<Arc<str>>,
-    caller: CallerSlot,
-    /// The responses to its calls that were problems.
-    problems: Mutex<Vec<(StatusCode, Problem)>>,
-}
-
-/// Why a page was refused, for the log. The page itself says it to people.
-#[derive(Clone)]
-struct PageRejection(Problem);
-
-impl PageContext {
-    fn record_problem(&self, status: StatusCode, problem: Problem) {
-        self.problems.lock().push((status, problem));
-    }
-
-    /// Why the page has an error status: because a call had the same one, or because the console itself refused it.
-    fn rejection(&self, status: StatusCode) -> Option<PageRejection> {
-        if !(status.is_client_error() || status.is_server_error()) {
-            return None;
-        }
-        let problems = self.problems.lock();
-        let same = problems.iter().rev().find(|(found, _)| *found == status);
-        Some(PageRejection(same.map_or_else(|| console_problem(status), |(_, problem)| problem.clone())))
-    }
-}
-
-fn console_problem(status: StatusCode) -> Problem {
-    match status {
-        StatusCode::NOT_FOUND => Problem::new(code::NO_ROUTE, "the console has no such page"),
-        status if status.is_server_error() => {
-            Problem::new(code::INTERNAL, "the console could not make the page")
-        }
-        _ => Problem::new(code::BAD_REQUEST, "the console refused the form, and said why on the page"),
-    }
-}
-
-/// Makes a page for people.
-pub(crate) async fn with_page_context(request: Request, next: Next) -> Response {
-    let extensions = request.extensions();
-    let page = Arc::new(PageContext {
-        id: extensions.get::<Trace>().map(|trace| Arc::clone(&trace.id)),
-        caller: extensions.get::<CallerSlot>().cloned().unwrap_or_default(),
-        problems: Mutex::default(),
-    });
-    let mut response = PAGE.scope(Arc::clone(&page), next.run(request)).await;
-    if let Some(refused) = page.rejection(response.status()) {
-        response.extensions_mut().insert(refused);
-    }
-    response
-}
 
 /// What is known about a request before it is handled.
 struct RequestContext {
@@ -234,16 +139,15 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
     let response = if has_invalid_host(&request) {
         Problem::new(code::BAD_REQUEST, "an HTTP/1.1 request needs one `Host` header").into_response()
     } else if within_limit || context.is_never_shed() {
-        AssertUnwindSafe(handle_if_none_match(&hub, request, next)).catch_unwind().await.unwrap_or_else(
-            |panic| {
-                tracing::error!(
-                    panic = panic_message(&*panic),
-                    route = context.route(),
-                    "a request's handler panicked"
-                );
-                Problem::internal().into_response()
-            },
-        )
+        let handler = handle_if_none_match(request, |request| with_wall_clock_dates(&hub, request, next));
+        AssertUnwindSafe(handler).catch_unwind().await.unwrap_or_else(|panic| {
+            tracing::error!(
+                panic = panic_message(&*panic),
+                route = context.route(),
+                "a request's handler panicked"
+            );
+            Problem::internal().into_response()
+        })
     } else {
         hub.metrics.rejected("in_flight");
         Problem::new(code::OVERLOADED, "too many requests are in flight on this node")
@@ -338,36 +242,6 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("unknown")
 }
 
-/// Marks a response whose `ETag` stays the same while other parts of it change: it is always shown whole.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SkipNotModified;
-
-/// Answers a read with 304 if the caller already has the current version (RFC 9110, section 13.1.2).
-async fn handle_if_none_match(hub: &Hub, request: Request, next: Next) -> Response {
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    let headers = if reads && request.headers().contains_key(IF_NONE_MATCH) {
-        request.headers().clone()
-    } else {
-        Default::default()
-    };
-    let mut response = with_wall_clock_dates(hub, request, next).await;
-    let Some(tag) = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok()).filter(|_| reads) else {
-        return response;
-    };
-    let not_modified = response.status() == StatusCode::OK
-        && response.extensions().get::<SkipNotModified>().is_none()
-        && has_current_etag(&headers, tag);
-    // The content depends on the caller, and live figures have no tag, so browsers must not keep it.
-    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    if not_modified {
-        *response.status_mut() = StatusCode::NOT_MODIFIED;
-        *response.body_mut() = Body::empty();
-        response.headers_mut().remove(CONTENT_TYPE);
-        response.headers_mut().remove(CONTENT_LENGTH);
-    }
-    response
-}
-
 /// Handles a request with real dates instead of the cluster's time, which is wrong if the cluster was founded with a wrong clock.
 async fn with_wall_clock_dates(hub: &Hub, request: Request, next: Next) -> Response {
     let now = hub.clock.moment();
@@ -376,35 +250,4 @@ async fn with_wall_clock_dates(hub: &Hub, request: Request, next: Next) -> Respo
     }
     let mut handler = pin!(next.run(request));
     poll_fn(|context| with_dates(now, || handler.as_mut().poll(context))).await
-}
-
-#[cfg(test)]
-mod tests {
-    use axum::middleware::from_fn;
-    use axum::response::Html;
-    use axum::routing::get;
-    use tower::ServiceExt;
-
-    use super::*;
-
-    /// The reason for the log if a page answers with `status` after one of its calls got `problem`.
-    async fn reason(status: StatusCode, problem: Problem) -> Option<String> {
-        let make = move || async move {
-            PAGE.with(|page| page.record_problem(problem.status(), problem));
-            (status, Html("for people"))
-        };
-        let pages = Router::new().route("/ui", get(make)).layer(from_fn(with_page_context));
-        let mut response = pages.oneshot(Request::get("/ui").body(Body::empty()).unwrap()).await.unwrap();
-        let refused = response.extensions_mut().remove::<PageRejection>();
-        refused.map(|PageRejection(problem)| problem.reason().to_owned())
-    }
-
-    #[tokio::test]
-    async fn the_log_says_why_a_page_was_refused() {
-        let no_leader = || Problem::new(code::NO_LEADER, "no leader");
-        assert_eq!(reason(StatusCode::SERVICE_UNAVAILABLE, no_leader()).await.as_deref(), Some("no leader"));
-        assert_eq!(reason(StatusCode::OK, no_leader()).await, None, "the page can do without it");
-        let own = reason(StatusCode::FORBIDDEN, no_leader()).await.unwrap();
-        assert!(own.contains("the console refused"), "{own}");
-    }
 }
