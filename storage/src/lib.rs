@@ -15,6 +15,7 @@ mod server_url;
 pub mod sqlite;
 #[cfg(feature = "suite")]
 pub mod suite;
+mod throttle;
 
 pub use fair_queues::ScheduledLimit;
 pub use server_url::ServerUrl;

@@ -40,13 +40,18 @@ impl From<pb::InviteRequest> for Invitation {
 impl TransportInner {
     /// Invites the node found at the address of `node`. The rate is limited, no matter how often this is called.
     pub(super) fn invite(self: &Arc<Self>, node: NodeId) {
-        let Some(address) = self.address(node).filter(|_| self.inviting(node, true)) else { return };
+        let Some(address) = self.address(node) else { return };
+        let is_new = self.inviting.lock().insert(node);
+        if !is_new {
+            return;
+        }
+
         let inner = Arc::clone(self);
         self.tasks.spawn(async move {
             let sent = tokio::time::timeout(INVITE_TIMEOUT, send(&inner, node, &address)).await;
             tracing::debug!(%node, %address, ?sent, "another node is at this node's address");
             tokio::time::sleep(INVITE_TIMEOUT).await;
-            inner.inviting(node, false);
+            inner.inviting.lock().remove(&node);
         });
     }
 }

@@ -94,7 +94,8 @@ pub(crate) struct TransportInner {
     /// This node is about to stop.
     pub(crate) leaving: AtomicBool,
     refusals: Mutex<HashMap<NodeId, (Refusal, Instant)>>,
-    inviting: Mutex<BTreeSet<NodeId>>,
+    /// The nodes with an invitation in progress, or in its backoff.
+    pub(super) inviting: Mutex<BTreeSet<NodeId>>,
     promise_fn: OnceLock<BootstrapPromiseFn>,
     troubles: OnceLock<TroublesFn>,
     invited: watch::Sender<Option<Invitation>>,
@@ -290,12 +291,6 @@ impl TransportInner {
         let mut all = self.address_book.all();
         all.push((self.node, Arc::clone(&self.address)));
         all
-    }
-
-    /// Marks whether an invitation for a node is in progress; returns whether that has changed.
-    pub(super) fn inviting(&self, node: NodeId, begins: bool) -> bool {
-        let mut inviting = self.inviting.lock();
-        if begins { inviting.insert(node) } else { inviting.remove(&node) }
     }
 
     /// Whether this node promises to wait for the cluster of `founder`.

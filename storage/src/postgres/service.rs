@@ -1,7 +1,7 @@
 //! The background work of the store: the flushers, and periodic checks.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hub_core::port::StoreError;
 use sqlx::Row as _;
@@ -14,14 +14,13 @@ use super::inner::Inner;
 use super::setup::{CAN_CREATE_PARTITIONS, MAKE_UPCOMING_PARTITIONS, PARTITION_DAYS_AHEAD};
 use super::signals::UnusedClaim;
 use super::{accept, claim, promoter, settle, unpublished, write_blockers, write_health};
+use crate::throttle::throttle_delay;
 
 /// Interval between reads of the backlogs.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between searches for due messages and expired leases, extended by up to the same time. They find only the messages of
 /// nodes that had no slot for them or died; this node's own need no search.
 const DUE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest delay after slow work.
-const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(10);
 /// Interval between runs of the upkeep, which creates partitions and folds counters, extended by up to the same time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for releasing unused claims, the backoff before a retry, and the limit when the node stops. If all fail, the leases
@@ -86,17 +85,11 @@ async fn sleep_with_jitter(inner: &Inner, min_delay: Duration) {
     tokio::time::sleep(min_delay + Duration::from_millis(more)).await;
 }
 
-/// The delay after work that began at `started`, so that it takes at most a twentieth of the time. While a session holds an old
-/// snapshot, every read scans dead rows again.
-fn throttle_delay(inner: &Inner, started: Instant) -> Duration {
-    (inner.ports.clock.instant().saturating_duration_since(started) * 20).min(MAX_THROTTLE_DELAY)
-}
-
 async fn poll_backlogs(inner: &Inner) {
     loop {
         let started = inner.ports.clock.instant();
         let backlogs = inner.loads.refresh(&inner.reads, &*inner.ports.clock, inner.default_deadline()).await;
-        let min_delay = BACKLOG_POLL_INTERVAL.max(throttle_delay(inner, started));
+        let min_delay = BACKLOG_POLL_INTERVAL.max(throttle_delay(started, inner.ports.clock.instant()));
 
         match backlogs {
             Ok(backlogs) => {
@@ -110,7 +103,7 @@ async fn poll_backlogs(inner: &Inner) {
         }
 
         // Only a measurement shows what other nodes have scheduled, so a slow one delays the next less.
-        tokio::time::sleep(min_delay.max(throttle_delay(inner, started) / 4)).await;
+        tokio::time::sleep(min_delay.max(throttle_delay(started, inner.ports.clock.instant()) / 4)).await;
     }
 }
 
@@ -129,7 +122,7 @@ async fn poll_due(inner: &Inner) {
         if let Err(error) = seen {
             tracing::debug!(%error, "the search for due messages failed");
         }
-        min_delay = DUE_POLL_INTERVAL.max(throttle_delay(inner, started));
+        min_delay = DUE_POLL_INTERVAL.max(throttle_delay(started, inner.ports.clock.instant()));
     }
 }
 

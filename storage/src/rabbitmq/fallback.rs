@@ -8,9 +8,9 @@ use hub_core::id::ServiceName;
 use super::broker::Shared;
 use super::outbox_store::OutboxStore;
 use super::queue_name::QueueKind;
+use crate::throttle::throttle_delay;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// A message that has been due for this long may never come from the broker, even if that seems healthy: it may hang, have lost the
 /// id, or have given it to a node that cannot reach the store.
 const MAX_BROKER_DELAY: Duration = Duration::from_secs(5);
@@ -35,9 +35,7 @@ pub(super) async fn watch(shared: &Shared, rows: &dyn OutboxStore) {
             tracing::debug!(%error, "cannot read from the store which messages are due");
             Vec::new()
         });
-        // While a session holds an old snapshot, this read is slow. It may take a twentieth of the time.
-        interval =
-            (shared.now().saturating_duration_since(started) * 20).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL);
+        interval = throttle_delay(started, shared.now()).max(POLL_INTERVAL);
 
         let overdue = delays.iter().filter(|(_, delay)| *delay >= MAX_BROKER_DELAY);
         *shared.overdue.lock() = overdue.map(|(target, _)| target.clone()).collect();

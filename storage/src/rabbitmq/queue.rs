@@ -109,7 +109,12 @@ impl Queue {
         Ok(claimed)
     }
 
-    /// The broker's copies of these messages are dropped when they arrive.
+    /// The broker's copy of the message is dropped, now or when it arrives.
+    fn mark_claimed_in_store(&self, claimed: &Claimed) {
+        let copy = self.shared.buffers.mark_claimed(&claimed.claim, &claimed.message.target, None);
+        self.shared.acknowledge(copy);
+    }
+
     async fn claim_from_store(
         &self,
         wants: Vec<FreeSlots>,
@@ -121,8 +126,7 @@ impl Queue {
 
         let claimed = self.store.claim(wants, deadline).await?;
         for one in &claimed {
-            let old = self.shared.buffers.mark_claimed(&one.claim, &one.message.target, None);
-            self.shared.acknowledge(old);
+            self.mark_claimed_in_store(one);
             self.shared.metrics.fallback_claims.inc();
         }
         Ok(claimed)
@@ -170,7 +174,7 @@ impl DeliveryQueue for Queue {
         Ok(claimed)
     }
 
-    /// Claims it in the store, because the broker delivers only in its own order. The broker's copy is dropped when it arrives.
+    /// Claims it in the store, because the broker delivers only in its own order.
     async fn claim_untried(
         &self,
         target: &ServiceName,
@@ -179,8 +183,7 @@ impl DeliveryQueue for Queue {
     ) -> Result<Option<Claimed>, StoreError> {
         let claimed = self.store.claim_untried(target, lease, deadline).await?;
         if let Some(one) = &claimed {
-            let old = self.shared.buffers.mark_claimed(&one.claim, target, None);
-            self.shared.acknowledge(old);
+            self.mark_claimed_in_store(one);
         }
         Ok(claimed)
     }

@@ -5,10 +5,10 @@ use hub_chaos_tests::servers::{ServerSet, Servers};
 use hub_chaos_tests::{doctor, scenario, wait};
 use hub_test_servers::Server;
 
-use super::Hub;
+use super::Harness;
 
 /// Waits until the overview names the fault, and demands that a message sent after that arrives.
-async fn delivers_despite(hub: &Hub, cause: &str) -> anyhow::Result<()> {
+async fn delivers_despite(hub: &Harness, cause: &str) -> anyhow::Result<()> {
     // Only a publisher learns of an alarm.
     hub.delivers(0).await?;
     hub.finding(0, cause).await?;
@@ -21,7 +21,7 @@ fn deliveries_go_on_while_rabbitmq_has_an_alarm_or_is_dead_together_with_redis()
     scenario::run_concurrently("broker-away", async |dir| {
         let servers = Servers::launch(ServerSet::Everything).await?;
         let rabbitmq = servers.rabbitmq()?;
-        let hub = Hub::start(dir, 1, &servers.environment()).await?;
+        let hub = Harness::start(dir, 1, &servers.environment()).await?;
         hub.uses_the_broker().await?;
 
         rabbitmq.admin().limit_memory(0.0).await?;
@@ -69,7 +69,7 @@ mod extended {
             let rabbitmq = servers.rabbitmq()?;
             add_node(rabbitmq, "second", 5673).await?;
             add_node(rabbitmq, "third", 5674).await?;
-            let hub = Hub::start(dir, 1, &servers.environment()).await?;
+            let hub = Harness::start(dir, 1, &servers.environment()).await?;
             hub.uses_the_broker().await?;
 
             rabbitmqctl(rabbitmq, "third", "set_vm_memory_high_watermark 0").await?;

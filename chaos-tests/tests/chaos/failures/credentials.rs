@@ -6,7 +6,7 @@ use hub_chaos_tests::cluster::READY_TIMEOUT;
 use hub_chaos_tests::servers::{ServerSet, Servers};
 use hub_chaos_tests::{scenario, wait};
 
-use super::Hub;
+use super::Harness;
 
 #[test]
 fn rotated_passwords_are_read_from_their_files_without_a_restart() -> anyhow::Result<()> {
@@ -24,9 +24,12 @@ fn rotated_passwords_are_read_from_their_files_without_a_restart() -> anyhow::Re
             })
         };
         write_urls("message_hub")?;
-        let hub =
-            Hub::start(dir, 1, &files.map(|(name, _)| (name, dir.path().join(name).display().to_string())))
-                .await?;
+        let hub = Harness::start(
+            dir,
+            1,
+            &files.map(|(name, _)| (name, dir.path().join(name).display().to_string())),
+        )
+        .await?;
 
         postgres.sql("ALTER USER message_hub PASSWORD 'rotated'").await?;
         postgres.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'message-hub'").await?;

@@ -11,7 +11,7 @@ use hub_test_servers::{Kind, Server};
 use hyper::Method;
 use serde_json::json;
 
-use super::{Hub, message, saga};
+use super::{Harness, message, saga};
 
 /// Longer than a leader without its database waits before it hands over.
 const HANDOVER_TIME: Duration = Duration::from_secs(8);
@@ -21,7 +21,7 @@ fn a_leader_that_alone_loses_postgres_is_replaced_unready_and_named() -> anyhow:
     scenario::run_concurrently("postgres-cut", async |dir| {
         let postgres = Server::launch(Kind::Postgres).await?;
         let (proxy, url) = FaultProxy::to_server(postgres.port(), &postgres.url());
-        let hub = Hub::start(dir, 3, &[("DATABASE_URL", url)]).await?;
+        let hub = Harness::start(dir, 3, &[("DATABASE_URL", url)]).await?;
         let sick = hub.cluster.control_leader().await?;
         let well = (sick + 1) % 3;
         let sick_id = hub.cluster.view(sick).await?.node_id;
@@ -42,7 +42,7 @@ fn an_outage_of_postgres_refuses_writes_causes_no_election_and_leaves_the_same_d
 -> anyhow::Result<()> {
     scenario::run_concurrently("postgres-outage", async |dir| {
         let postgres = Server::launch(Kind::Postgres).await?;
-        let hub = Hub::start(dir, 3, &[("DATABASE_URL", postgres.url())]).await?;
+        let hub = Harness::start(dir, 3, &[("DATABASE_URL", postgres.url())]).await?;
         let api = hub.api(0)?;
         api.register_pull("idle").await?;
         hub.completes_a_saga(0).await?;
@@ -83,7 +83,7 @@ fn an_outage_of_postgres_refuses_writes_causes_no_election_and_leaves_the_same_d
 fn without_a_majority_postgres_carries_messages_while_publications_wait() -> anyhow::Result<()> {
     scenario::run_concurrently("postgres-minority", async |dir| {
         let postgres = Server::launch(Kind::Postgres).await?;
-        let mut hub = Hub::start(dir, 3, &[("DATABASE_URL", postgres.url())]).await?;
+        let mut hub = Harness::start(dir, 3, &[("DATABASE_URL", postgres.url())]).await?;
         let api = hub.api(0)?;
         api.put("/topics/events").await?;
         api.put(&format!("/topics/events/subscriptions/{}", TARGETS[1])).await?;
@@ -115,7 +115,7 @@ fn an_old_primary_that_starts_again_gets_no_message_until_an_operator_accepts_it
             output.lines().next().map(str::to_owned).context("a row")
         };
         let environment = [("DATABASE_URL", postgres.direct_url().await?)];
-        let mut hub = Hub::start(dir, 3, &environment).await?;
+        let mut hub = Harness::start(dir, 3, &environment).await?;
         hub.completes_a_saga(0).await?;
 
         // This node misses the failover, so both servers have the newest marker that it knows.

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::patterns::api::Api;
 
 /// A cluster with a service that takes every message.
-struct Hub {
+struct Harness {
     cluster: Cluster,
     receiver: Receiver,
 }
@@ -33,7 +33,7 @@ fn saga(service: &str) -> Value {
     json!({ "steps": [{ "name": "only", "pivot": true, "target_service": service, "action": { "message_type": "work", "content": 1 } }] })
 }
 
-impl Hub {
+impl Harness {
     /// A busy machine causes no election in this cluster.
     async fn start(
         dir: &TestDir,

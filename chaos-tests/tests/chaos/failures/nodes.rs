@@ -9,9 +9,12 @@ use hub_chaos_tests::scenario;
 use hub_chaos_tests::shim::{self, Fault};
 use hub_chaos_tests::test_dir::TestDir;
 
-use super::{Hub, message};
+use super::{Harness, message};
 
-async fn start_behind_proxies(dir: &TestDir, latency: Duration) -> anyhow::Result<(Hub, [FaultProxy; 3])> {
+async fn start_behind_proxies(
+    dir: &TestDir,
+    latency: Duration,
+) -> anyhow::Result<(Harness, [FaultProxy; 3])> {
     let library = shim::compile(dir.path())?;
     let proxies = [1, 2, 3].map(FaultProxy::to);
     let mut nodes = Vec::new();
@@ -23,7 +26,7 @@ async fn start_behind_proxies(dir: &TestDir, latency: Duration) -> anyhow::Resul
         nodes.push(node);
     }
 
-    let hub = Hub::new(Cluster::from_nodes(nodes).await?).await?;
+    let hub = Harness::new(Cluster::from_nodes(nodes).await?).await?;
     Ok((hub, proxies))
 }
 
@@ -46,7 +49,7 @@ fn in_a_partition_the_majority_works_and_the_minority_refuses_writes() -> anyhow
 #[test]
 fn a_leader_whose_disk_hangs_is_replaced_unready_and_named() -> anyhow::Result<()> {
     scenario::run_concurrently("hung-disk", async |dir| {
-        let hub = Hub::start(dir, 3, &[]).await?;
+        let hub = Harness::start(dir, 3, &[]).await?;
         let sick = hub.cluster.messages_leader().await?;
         let well = (sick + 1) % 3;
         let sick_id = hub.cluster.view(sick).await?.node_id;

@@ -16,11 +16,6 @@ fn prefix(seq: i64) -> String {
     format!("{MARKER}{:x}:", seq / ROWS_PER_SPAN)
 }
 
-/// The same in SQL, for an expression that gives the span.
-fn sql_prefix(span: &str) -> String {
-    format!("printf('{MARKER}%x:', {span})")
-}
-
 /// The value for a row that is accepted after the upgrade.
 pub(in crate::sqlite) fn with_span(seq: i64, id: &str) -> Arc<str> {
     (prefix(seq) + id).into()
@@ -33,21 +28,36 @@ pub(in crate::sqlite) fn without_span(seq: i64, value: &str) -> Arc<str> {
 
 /// Adds the condition that a message `m` has this id.
 pub(in crate::sqlite) fn push_condition(query: &mut QueryBuilder<Sqlite>, id: &str) {
-    let prefix = sql_prefix(&format!("m.seq / {ROWS_PER_SPAN}"));
-    query.push(format!("m.correlation_id IS iif(instr(m.correlation_id, {prefix}) = 1, {prefix}, '') || "));
-    query.push_bind(id.to_owned());
+    let prefix = format!("printf('{MARKER}%x:', m.seq / {ROWS_PER_SPAN})");
+    let sql = format!("m.correlation_id IS iif(instr(m.correlation_id, {prefix}) = 1, {prefix}, '') || ?");
+    push_with_id(query, &sql, id);
 }
 
-/// Adds a condition with which the index finds those messages.
+/// Adds a condition with which the index finds those messages: it lists the id with the prefix of each span, and without one.
 pub(in crate::sqlite) fn push_index_condition<'a>(
     query: &'a mut QueryBuilder<Sqlite>,
     id: &str,
 ) -> &'a mut QueryBuilder<Sqlite> {
-    query.push(format!(
-        "m.correlation_id IN (WITH RECURSIVE spans(number) AS (SELECT (SELECT min(seq) FROM messages) / {ROWS_PER_SPAN} \
-          UNION ALL SELECT number + 1 FROM spans WHERE number < (SELECT max(seq) FROM messages) / {ROWS_PER_SPAN}) \
-         SELECT prefix || "
-    ));
-    query.push_bind(id.to_owned());
-    query.push(format!(" FROM (SELECT '' AS prefix UNION ALL SELECT {} FROM spans))", sql_prefix("number")))
+    let sql = format!(
+        "m.correlation_id IN (
+            WITH RECURSIVE spans(number) AS (
+                SELECT (SELECT min(seq) FROM messages) / {ROWS_PER_SPAN}
+                UNION ALL
+                SELECT number + 1 FROM spans WHERE number < (SELECT max(seq) FROM messages) / {ROWS_PER_SPAN}
+            )
+            SELECT prefix || ? FROM (SELECT '' AS prefix UNION ALL SELECT printf('{MARKER}%x:', number) FROM spans)
+        )"
+    );
+    push_with_id(query, &sql, id);
+    query
+}
+
+/// Adds SQL, and binds the id to each `?` in it.
+fn push_with_id(query: &mut QueryBuilder<Sqlite>, sql: &str, id: &str) {
+    for (index, part) in sql.split('?').enumerate() {
+        if index > 0 {
+            query.push_bind(id.to_owned());
+        }
+        query.push(part);
+    }
 }

@@ -85,7 +85,7 @@ async fn the_backlog_counts_original_bytes_also_after_a_repair() {
 
     execute(&machine, "DELETE FROM deliveries").await;
     close(machine).await;
-    repair(folder.path()).await.unwrap();
+    repair(folder.path(), true).await.unwrap();
 
     assert_eq!(bytes(&open(folder.path()).await.unwrap()).await, 2 * large(1).bytes());
 }
