@@ -83,9 +83,9 @@ async fn the_backlog_counts_original_bytes_also_after_a_repair() {
     let machine = with_two_messages(folder.path()).await;
     assert_eq!(bytes(&machine).await, 2 * large(1).bytes());
 
-    execute(&machine, "DELETE FROM deliveries").await;
+    execute(&machine, "UPDATE deliveries SET attempt = 3").await;
     close(machine).await;
-    repair(folder.path(), true).await.unwrap();
+    assert_eq!(repair(folder.path(), true).await.unwrap().rebuilt.len(), 2);
 
     assert_eq!(bytes(&open(folder.path()).await.unwrap()).await, 2 * large(1).bytes());
 }
