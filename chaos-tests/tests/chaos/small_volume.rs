@@ -26,7 +26,7 @@ fn more_than_a_volume_holds_passes_through_it() -> anyhow::Result<()> {
         let ledger = Ledger::default();
         let url = cluster.urls()?.remove(0);
         let content = &incompressible_text(MESSAGE_SIZE);
-        let sends = stream::iter(0..count).map(|_| {
+        let sends = stream::iter(0..count).map(|number| {
             let client = &cluster.client;
             let url = &url;
             let ledger = &ledger;
