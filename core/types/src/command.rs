@@ -109,7 +109,7 @@ commands! {
 }
 
 /// The pattern of [`messages_send`].
-pub const SEND_PATTERN: &str = "messages send --keep-reply? --sender={} --target={} --type={} --ordering-key={} --replaces={} \
+pub const SEND_PATTERN: &str = "messages send --keep-reply? --sender={} --target={} --type={} --ordering-key={} --tenant={} --replaces={} \
      --priority={} --max-retries={} --metadata={} --content={}";
 
 /// Stands for an address that only the reader knows. `services register` refuses it.
@@ -124,6 +124,7 @@ pub fn messages_send(message: &MessageView<'_>, content: &str) -> String {
         message.target_service.to_string(),
         message.message_type.to_string(),
         message.ordering_key.as_deref().unwrap_or_default().to_owned(),
+        message.tenant.as_deref().unwrap_or_default().to_owned(),
         if message.needs_replacement() { message.id.to_string() } else { String::new() },
         message.priority.to_string(),
         message.max_retries.map(|retries| retries.to_string()).unwrap_or_default(),
