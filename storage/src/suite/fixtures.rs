@@ -184,11 +184,12 @@ impl Harness {
 
     /// Moves the time forward.
     pub(super) async fn advance(&self, by: Duration) -> Result<(), Failure> {
-        self.clock.advance(by);
-        match &self.clock_hook {
-            Some(moved) => moved(self.now()).await.map_err(Failure::new),
-            None => Ok(()),
+        // The database first. A node scans for expired leases only once at each time of its own clock, and must not do that too early.
+        if let Some(move_to) = &self.clock_hook {
+            move_to(self.now().plus(by)).await.map_err(Failure::new)?;
         }
+        self.clock.advance(by);
+        Ok(())
     }
 
     pub(super) fn deadline(&self) -> Instant {
