@@ -10,7 +10,7 @@ use crate::support::{Http, TestNode};
 /// These never come back as they were sent. The tests of manifests cover them.
 const NOT_SHOWN: [&str; 4] = ["/url", "/signing_secret", "/delivery/headers", "/health_check/headers"];
 /// The flags for the values of [`registration`]. `services register` must keep all other fields.
-const FLAGS: &str = "--mode push --ordering strict --path /in --attempt-timeout 7s --max-concurrency 3 --rate 9 \
+const FLAGS: &str = "--ordering strict --path /in --attempt-timeout 7s --max-concurrency 3 --rate 9 \
                      --health-path /up --health-interval 600s --type order.placed --tag blue";
 
 /// Every field but `delivery.mode` differs from its default: a pull service could not have the others.
@@ -38,7 +38,7 @@ fn registration() -> Value {
 
 /// The JSON pointers of all values that a schema of the OpenAPI document describes.
 fn pointers(document: &Value, schema: &Value, prefix: &str) -> Vec<String> {
-    let reference = schema.get("anyOf").map_or(schema, |nullable| &nullable[0])["$ref"].as_str();
+    let reference = schema.get("oneOf").map_or(schema, |nullable| &nullable[0])["$ref"].as_str();
     let schema = reference.and_then(|name| document.pointer(name.trim_start_matches('#'))).unwrap_or(schema);
 
     match (schema["properties"].as_object(), schema.get("items")) {
@@ -75,7 +75,7 @@ async fn every_field_of_a_registration_survives_the_command_line_and_a_manifest(
 
     for command in [
         "services register --file stock.json",
-        &format!("services register stock http://127.0.0.1:1 {FLAGS}"),
+        &format!("services register stock {FLAGS}"),
         "services limit stock --rate 9",
     ] {
         user.succeed(command).await?;
