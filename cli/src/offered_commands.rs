@@ -11,8 +11,9 @@ use crate::{Cli, without_env};
 #[test]
 fn each_offered_command_has_the_options_and_arguments_of_its_definition() {
     let mut cli = without_env(Cli::command());
-    let mut parse =
-        |pattern: &str| cli.try_get_matches_from_mut(render(pattern, &vec!["x".to_owned(); 10]).split(' '));
+    let mut parse = |pattern: &str| {
+        cli.try_get_matches_from_mut(render(pattern, &vec!["x".to_owned(); pattern.len()]).split(' '))
+    };
     for pattern in PATTERNS.iter().map(|(_, pattern)| *pattern).chain([SEND_PATTERN]) {
         if let Err(error) = parse(pattern) {
             panic!("{pattern}: {error}");
