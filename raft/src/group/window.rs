@@ -3,6 +3,8 @@
 //! Between near nodes, two keep the disks and processors busy. More would only be smaller, and would queue in front of claims and
 //! results. Over a distance, an entry spends most of its time on the link, so the window grows with the round trip.
 
+#![expect(clippy::disallowed_methods, reason = "pacing is a timer, and decides nothing about the state")]
+
 use std::time::Duration;
 
 use tokio::sync::watch;
