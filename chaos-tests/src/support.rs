@@ -1,7 +1,7 @@
 //! Steps that many tests share: sending messages, waiting for them, checking the ledger, and reading metrics.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -173,6 +173,9 @@ pub async fn send_some(
     Ok(refused)
 }
 
+/// Made once, because a debug build takes longer to make it than to send it.
+static MEGABYTE: LazyLock<String> = LazyLock::new(|| incompressible_text(1_000_000));
+
 /// Sends a message of a megabyte. A repeat of its key makes only the log grow.
 pub async fn send_megabyte(
     cluster: &Cluster,
@@ -181,7 +184,7 @@ pub async fn send_megabyte(
     key: &str,
 ) -> anyhow::Result<String> {
     let url = cluster.urls()?.get(node).cloned().context("no such node")?;
-    let content = incompressible_text(1_000_000);
+    let content = &*MEGABYTE;
     let body = format!(
         r#"{{"target_service":"{target}","message_type":"chaos.large","idempotency_key":"{key}","content":"{content}"}}"#
     );

@@ -50,23 +50,6 @@ fn a_leader_may_die_at_every_step_of_a_transfer() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_follower_that_freezes_for_ten_seconds_in_its_install_needs_one_snapshot() -> anyhow::Result<()> {
-    scenario::run_concurrently("catch-up-frozen", async |dir| {
-        let mut absence = Absence::long(dir).await?;
-        absence.follower().set_env("HUB_FREEZE_AT", "snapshot_installing");
-        absence.follower().launch(&[])?;
-        absence.follower().wait_frozen().await?;
-
-        // More than the log keeps for a node that is away.
-        let (stored, ()) =
-            tokio::join!(absence.store_megabytes(35), tokio::time::sleep(Duration::from_secs(10)));
-        stored?;
-        absence.follower().thaw()?;
-        absence.end(1).await
-    })
-}
-
-#[test]
 fn a_transfer_over_a_slow_link_shows_its_progress_and_outlasts_lost_connections() -> anyhow::Result<()> {
     scenario::run_concurrently("catch-up-slow", async |dir| {
         let mut absence = Absence::long(dir).await?;
@@ -90,6 +73,28 @@ fn a_transfer_over_a_slow_link_shows_its_progress_and_outlasts_lost_connections(
         ensure!(absence.logged("did not get its snapshot")? == 0, "the transfer began again");
         absence.end(1).await
     })
+}
+
+mod exclusive {
+    use super::*;
+
+    /// The leader gives up after 20 seconds. Beside other tests, the writes during the freeze can take longer.
+    #[test]
+    fn a_follower_that_freezes_for_ten_seconds_in_its_install_needs_one_snapshot() -> anyhow::Result<()> {
+        scenario::run_concurrently("catch-up-frozen", async |dir| {
+            let mut absence = Absence::long(dir).await?;
+            absence.follower().set_env("HUB_FREEZE_AT", "snapshot_installing");
+            absence.follower().launch(&[])?;
+            absence.follower().wait_frozen().await?;
+
+            // More than the log keeps for a node that is away.
+            let (stored, ()) =
+                tokio::join!(absence.store_megabytes(35), tokio::time::sleep(Duration::from_secs(10)));
+            stored?;
+            absence.follower().thaw()?;
+            absence.end(1).await
+        })
+    }
 }
 
 mod extended {
