@@ -237,6 +237,6 @@ impl KeyPage {
         let mut by_id: HashMap<_, _> =
             records.into_iter().map(|record| (record.message.id, record)).collect();
         let items = self.entries.iter().filter_map(|entry| by_id.remove(&entry.id)).collect();
-        Page { items, next: self.next }
+        Page { items, next: self.next, damaged: Vec::new() }
     }
 }

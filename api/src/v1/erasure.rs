@@ -12,7 +12,7 @@ use hub_core::error::code;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::job::Exclusion;
 use hub_core::message::Status;
-use hub_core::port::Consistency;
+use hub_core::port::{Consistency, StoreError};
 use hub_core::saga::{Refused, Sagas};
 use hub_core::time::Timestamp;
 use serde::Serialize;
@@ -21,11 +21,12 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::control::ChangeRequest;
-use super::message::find;
+use super::message::require_visible;
 use super::saga::saga_id;
 use crate::extract::{Params, message_id};
 use crate::hub::Hub;
 use crate::parameters::ReasonHeader;
+use crate::port_errors::read_problem;
 use crate::problem::Problem;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
@@ -96,12 +97,20 @@ async fn erase_message(
     let id = message_id(&id)?;
 
     let work = async {
-        let record = find(&hub, &change.caller, id, Consistency::Linearizable, hub.deadline()).await?;
+        let refuse = |exclusion: Exclusion| {
+            let detail = format!("the message cannot be erased yet, because it is {}", exclusion.describe());
+            Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id)
+        };
+
+        let read = hub.store.get(id, Consistency::Linearizable, hub.deadline());
+        let record = match hub.store_call(hub.deadline(), read).await {
+            // Only the message itself says which saga, copies and resends must go with it.
+            Err(StoreError::Corrupt(_)) => return Err(refuse(Exclusion::Damaged)),
+            found => require_visible(&change.caller, found.map_err(read_problem)?)?,
+        };
         let state = hub.read_control(true, hub.deadline()).await?;
         if let Some(exclusion) = Exclusion::from_erasure(&record, &state.sagas) {
-            let detail = format!("the message cannot be erased yet, because it is {}", exclusion.describe());
-            let problem = Problem::new(code::MESSAGE_CONFLICT, detail);
-            return Err(problem.message_id(id).message_status(record.status.as_str()));
+            return Err(refuse(exclusion).message_status(record.status.as_str()));
         }
 
         let eraser = eraser(&hub, &state.sagas);

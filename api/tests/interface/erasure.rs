@@ -285,3 +285,23 @@ async fn an_erasure_takes_the_resends_of_a_message_and_a_repeat_takes_those_that
 
     assert!(repeat["erased"].as_array().unwrap().ends_with(&[between, open]), "{repeat}");
 }
+
+#[tokio::test]
+async fn a_damaged_message_is_reported_by_jobs_and_is_not_taken_for_erased() {
+    let harness = harness().await;
+    let earlier = send(&harness, json!({"target_service": "stock"}), Status::Delivered).await;
+    let damaged = send(&harness, json!({"target_service": "stock"}), Status::Delivered).await;
+    *harness.fakes.store.damaged.lock() = Some(damaged);
+
+    for (action, filter) in [("erase", json!({"service": "stock"})), ("resend", json!({"ids": [damaged]}))] {
+        let job = preview(&harness, action, filter).await.expect(200).json();
+        assert_eq!(job["excluded"][0]["reason"], "damaged", "{job}");
+        assert_eq!(job["excluded"][0]["ids"], json!([damaged]), "{job}");
+    }
+
+    let refusal = erase(&harness, format!("messages/{damaged}")).await.rejected(code::MESSAGE_CONFLICT);
+    assert!(refusal.text().contains("damaged"), "{}", refusal.text());
+
+    let report = erase(&harness, format!("messages/{earlier}")).await.expect(200).json();
+    assert_eq!(report["resends_searched_to"], json!(damaged.time()), "it may be a resend");
+}

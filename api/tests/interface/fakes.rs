@@ -113,6 +113,8 @@ pub struct FakeStore {
     pub ahead: AtomicI64,
     /// How many messages `list` reads for one page.
     pub scan_limit: Mutex<Option<usize>>,
+    /// A message that cannot be read.
+    pub damaged: Mutex<Option<MessageId>>,
     /// The audit log.
     pub audits: Mutex<BTreeMap<Uuid, audit::Record>>,
     /// Transactions that have ended.
@@ -222,6 +224,9 @@ impl MessageStore for FakeStore {
         if consistency == Consistency::Linearizable {
             self.depth.fetch_add(self.lag.swap(0, Ordering::SeqCst), Ordering::SeqCst);
         }
+        if *self.damaged.lock() == Some(id) {
+            return Err(StoreError::Corrupt("wrong checksum".to_owned()));
+        }
         Ok(self.records.lock().get(&id).cloned())
     }
 
@@ -258,7 +263,8 @@ impl MessageStore for FakeStore {
         let more = items.len() > limit as usize;
         items.truncate(limit as usize);
         let next = items.last().filter(|_| more).or(stopped_at).map(|last| Cursor(last.message.id));
-        Ok(Page { items, next })
+        let damaged = items.extract_if(.., |record| *self.damaged.lock() == Some(record.message.id)).map(|record| record.message.id).collect();
+        Ok(Page { items, next, damaged })
     }
 
     async fn dead_groups(

@@ -85,9 +85,9 @@ struct Exclusion {
 }
 
 impl Exclusion {
-    /// Whether these messages keep a content that the user wants erased.
-    fn keeps_content(&self) -> bool {
-        matches!(self.reason.as_str(), "open" | "dead_letter" | "open_saga")
+    /// Whether the user must repeat the command for these messages.
+    fn needs_repeat(&self) -> bool {
+        matches!(self.reason.as_str(), "open" | "dead_letter" | "open_saga" | "damaged")
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) async fn run(
     let preview: Preview = response.json()?;
     for exclusion in &preview.excluded {
         output::note(&format!("left out: {}, {}", kind.count(exclusion.count, false), exclusion.explanation));
-        if exclusion.keeps_content() {
+        if exclusion.needs_repeat() {
             exclusion.ids.iter().for_each(|id| output::note(&format!("  {id}")));
         }
     }
@@ -154,8 +154,9 @@ pub(crate) async fn run(
         warn_if_rejected(client, kind, &request).await;
         return output.nested_list(&response.body, "/newest", NEWEST);
     }
-    if matches_none && preview.excluded.iter().any(Exclusion::keeps_content) {
-        output::note("nothing can be erased yet");
+    if matches_none && preview.excluded.iter().any(Exclusion::needs_repeat) {
+        let verb = if input.action == JobAction::Erase { "erased" } else { "done" };
+        output::note(&format!("nothing can be {verb} yet"));
         return Err(Failure::Reported(Exit::Partial));
     }
     if matches_none {

@@ -1847,7 +1847,7 @@ export interface components {
       /** @description The first ten that were found. */
       ids?: string[];
       /**
-       * @description `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter` or `open_saga`.
+       * @description `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`, `open_saga` or `damaged`.
        * @example unreleased
        */
       reason: string;

@@ -153,6 +153,10 @@ impl Eraser<'_> {
         let mut after = None;
         loop {
             let page = self.store.list(&filter, after, SEARCH_PAGE_SIZE).await?;
+            if let Some(id) = page.damaged.first() {
+                return Err(StoreError::Corrupt(format!("message {id} may be a copy, and cannot be read")));
+            }
+
             copies.extend(page.items.iter().filter(is_copy).map(|copy| copy.message.id));
             after = page.next;
             if after.is_none() {

@@ -20,7 +20,7 @@ pub(super) struct Resends {
     pub(super) to_erase: Vec<MessageId>,
     /// Those that lead to a resend which has not ended. Without their metadata, a repeated erasure would not find that.
     pub(super) to_keep: Vec<(MessageId, Status)>,
-    /// Where the search has stopped, unless it has reached the present.
+    /// Where the search has stopped, or has first met a damaged message, which may be a resend.
     pub(super) searched_to: Option<Timestamp>,
 }
 
@@ -41,6 +41,7 @@ pub(super) async fn find_resends(
     let mut known: HashSet<_> = family.iter().copied().collect();
 
     let mut found = Vec::new();
+    let mut damaged = Vec::new();
     let mut after = None;
     for _ in 0..MAX_PAGES {
         let page = store.list(&filter, after, PAGE_SIZE).await?;
@@ -53,6 +54,7 @@ pub(super) async fn find_resends(
             }
         }
 
+        damaged.extend(page.damaged);
         after = page.next;
         if after.is_none() {
             break;
@@ -66,7 +68,8 @@ pub(super) async fn find_resends(
         }
     }
 
-    let mut resends = Resends { searched_to: after.map(|cursor| cursor.0.time()), ..Resends::default() };
+    let unread = damaged.into_iter().chain(after.map(|cursor| cursor.0)).min();
+    let mut resends = Resends { searched_to: unread.map(MessageId::time), ..Resends::default() };
     for (id, status, _) in found {
         if needed.contains(&id) {
             resends.to_keep.push((id, status));

@@ -35,7 +35,7 @@ pub(super) async fn scan(
     let find_exclusion = |record: &Record| {
         Exclusion::find(spec, record, spec.started_at).or_else(|| Exclusion::from_erasure(record, sagas))
     };
-    Ok(ScanPage::new(page.items, find_exclusion, Some(next)))
+    Ok(ScanPage::new(page, find_exclusion, Some(next)))
 }
 
 async fn scan_sagas(

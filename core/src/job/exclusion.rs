@@ -36,6 +36,8 @@ pub enum Exclusion {
     DeadLetter,
     /// Its saga has not ended.
     OpenSaga,
+    /// This node's copy cannot be read.
+    Damaged,
 }
 
 impl Exclusion {
@@ -92,7 +94,7 @@ impl Exclusion {
     /// Whether an erasure leaves content behind for this reason.
     #[must_use]
     pub const fn keeps_content(self) -> bool {
-        matches!(self, Self::Open | Self::DeadLetter | Self::OpenSaga)
+        matches!(self, Self::Open | Self::DeadLetter | Self::OpenSaga | Self::Damaged)
     }
 
     /// The name used in interfaces.
@@ -109,6 +111,7 @@ impl Exclusion {
             Self::Open => "open",
             Self::DeadLetter => "dead_letter",
             Self::OpenSaga => "open_saga",
+            Self::Damaged => "damaged",
         }
     }
 
@@ -129,6 +132,7 @@ impl Exclusion {
             Self::Open => "still to be delivered; wait for that, cancel it, or discard it if it is held",
             Self::DeadLetter => "kept as a dead letter; replay or discard it first",
             Self::OpenSaga => "part of a saga that has not ended; wait for that, or abort the saga",
+            Self::Damaged => "damaged on this node; repeat this once another node's copy has replaced it",
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::{Action, Exclusion, JobCursor, JobSpec, backfill, erasure};
 use crate::control::State;
 use crate::id::{MessageId, SagaId};
-use crate::message::{Cursor, Filter, ListOrder, Record};
+use crate::message::{Cursor, Filter, ListOrder, Page, Record};
 use crate::port::{Consistency, MessageStore, StoreError};
 
 /// A part of the messages.
@@ -23,11 +23,11 @@ pub struct ScanPage {
 
 impl ScanPage {
     pub(super) fn new(
-        mut records: Vec<Record>,
+        Page { items: mut records, damaged, .. }: Page,
         find_exclusion: impl Fn(&Record) -> Option<Exclusion>,
         next: Option<JobCursor>,
     ) -> Self {
-        let mut excluded = Vec::new();
+        let mut excluded: Vec<_> = damaged.into_iter().map(|id| (id, Exclusion::Damaged)).collect();
         records.retain(|record| {
             let exclusion = find_exclusion(record);
             excluded.extend(exclusion.map(|exclusion| (record.message.id, exclusion)));
@@ -36,9 +36,6 @@ impl ScanPage {
         Self { records, sagas: Vec::new(), excluded, next }
     }
 }
-
-/// Messages, and the id after which more follow.
-type Part = (Vec<Record>, Option<MessageId>);
 
 /// Reads the next part, of about `limit` messages.
 ///
@@ -69,11 +66,10 @@ pub async fn scan(
     };
     let Some(&status) = status else { return Ok(ScanPage::default()) };
 
-    let (mut records, after) = if spec.selector.ids.is_empty() {
+    let mut page = if spec.selector.ids.is_empty() {
         let order = if list == JobCursor::UNKEYED { ListOrder::OldestFirst } else { ListOrder::NewestFirst };
         let filter = Filter { order, ..spec.filter(Some(status)) };
-        let page = store.list(&filter, place.after.map(Cursor), limit).await?;
-        (page.items, page.next.map(|cursor| cursor.0))
+        store.list(&filter, place.after.map(Cursor), limit).await?
     } else {
         read_ids(store, spec, place.after, limit, deadline).await?
     };
@@ -84,18 +80,19 @@ pub async fn scan(
         JobCursor::UNKEYED => record.message.ordering_key.is_none(),
         _ => true,
     };
+    let records = &mut page.items;
     records.retain(|record| record.status == status && is_in_list(record));
 
     if spec.needs_last_attempt() {
-        store.load_last_attempts(&mut records, deadline).await?;
+        store.load_last_attempts(records, deadline).await?;
     }
     records.retain(|record| spec.matches(record));
     if let Some(subscriber) = &spec.selector.subscriber {
         records.retain(|record| backfill::is_lacking(record, subscriber, state));
     }
 
-    let next = after.map(|after| JobCursor { after: Some(after), ..place }).or(next_list);
-    Ok(ScanPage::new(records, |record| Exclusion::find(spec, record, spec.started_at), next))
+    let next = page.next.map(|cursor| JobCursor { after: Some(cursor.0), ..place }).or(next_list);
+    Ok(ScanPage::new(page, |record| Exclusion::find(spec, record, spec.started_at), next))
 }
 
 /// Reads the next part for a job that names its messages, newest first.
@@ -105,7 +102,7 @@ async fn read_ids(
     after: Option<MessageId>,
     limit: u32,
     deadline: Instant,
-) -> Result<Part, StoreError> {
+) -> Result<Page, StoreError> {
     let mut ids: Vec<MessageId> = spec.selector.ids.to_vec();
     ids.retain(|id| after.is_none_or(|after| *id < after));
     ids.sort_unstable_by(|one, other| other.cmp(one));
@@ -114,9 +111,12 @@ async fn read_ids(
     let is_last = ids.len() <= limit;
     ids.truncate(limit);
 
-    let mut records = Vec::new();
+    let (mut items, mut damaged) = (Vec::new(), Vec::new());
     for id in &ids {
-        records.extend(store.get(*id, Consistency::Stale, deadline).await?);
+        match store.get(*id, Consistency::Stale, deadline).await {
+            Err(StoreError::Corrupt(_)) => damaged.push(*id),
+            record => items.extend(record?),
+        }
     }
-    Ok((records, ids.last().copied().filter(|_| !is_last)))
+    Ok(Page { items, next: ids.last().copied().filter(|_| !is_last).map(Cursor), damaged })
 }

@@ -99,4 +99,6 @@ pub struct Page {
     pub items: Vec<Record>,
     /// Where the next page starts; `None` at the end.
     pub next: Option<Cursor>,
+    /// The messages that belong on this page, but are left out because this node's copy is damaged.
+    pub damaged: Vec<MessageId>,
 }

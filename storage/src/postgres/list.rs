@@ -66,7 +66,7 @@ async fn read(
     let (page, next) = ids.into_page(|id| sizes.get(&id).copied().unwrap_or(0));
     let mut items = record::get_many(connection, clock, &page, deadline).await?;
     items.sort_unstable_by(|one, other| filter.order.compare(one.message.id, other.message.id));
-    Ok(Page { items, next })
+    Ok(Page { items, next, damaged: Vec::new() })
 }
 
 async fn sizes(

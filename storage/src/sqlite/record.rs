@@ -1,6 +1,6 @@
 //! Reads messages by their ids, for delivery or display, and reports those that are damaged.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
 use hub_core::id::{MessageId, NodeId};
@@ -99,21 +99,21 @@ pub(super) async fn messages(
 }
 
 /// Reads those of `ids` that exist and are intact, in any order and without attempts. If some are damaged, records them in
-/// `damaged` and returns the error of one of them.
+/// `damaged` and returns their errors.
 pub(super) async fn records(
     connection: &mut SqliteConnection,
     ids: &[MessageId],
     damaged: &DamagedMessages,
-) -> Result<(Vec<Record>, Option<DbError>), DbError> {
+) -> Result<(Vec<Record>, BTreeMap<MessageId, DbError>), DbError> {
     let rows = SELECT_RECORDS.fetch(connection, ids, bind_id).await?;
     let mut intact = Vec::with_capacity(rows.len());
-    let mut damage = None;
+    let mut damage = BTreeMap::new();
     for row in &rows {
         match (read_record(row), readable_id(row)) {
             (Ok(record), _) => intact.push(record),
             (Err(error), Some(id)) => {
                 damaged.report(id, &error);
-                damage = Some(error);
+                damage.insert(id, error);
             }
             (Err(error), None) => return Err(error),
         }
@@ -128,7 +128,7 @@ pub(super) async fn with_attempts(
     damaged: &DamagedMessages,
 ) -> Result<Option<Record>, DbError> {
     let (mut found, damage) = records(connection, &[id], damaged).await?;
-    if let Some(error) = damage {
+    if let Some(error) = damage.into_values().next() {
         return Err(error);
     }
     let Some(mut record) = found.pop() else { return Ok(None) };

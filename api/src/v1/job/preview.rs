@@ -65,7 +65,7 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
     let enough = hub.clock.instant() + COUNT_TIMEOUT;
     let mut matched = HashSet::new();
     let mut excluded = BTreeMap::<Exclusion, JobExclusion>::new();
-    let mut in_open_sagas = HashSet::new();
+    let mut seen = HashSet::new();
     let mut saga_count = 0;
 
     let mut newest = Vec::<Record>::new();
@@ -77,8 +77,8 @@ pub(crate) async fn find_matches(hub: &Hub, state: &State, spec: &JobSpec) -> Re
         let found = scan(&*hub.store, state, spec, at, PAGE_SIZE, deadline);
         let found = hub.store_call(deadline, found).await.map_err(read_problem)?;
         for (id, exclusion) in found.excluded {
-            // Such a message is found both by itself and through its saga.
-            if exclusion == Exclusion::OpenSaga && !in_open_sagas.insert(id) {
+            // A message can be found in several lists, or both by itself and through its saga.
+            if matches!(exclusion, Exclusion::OpenSaga | Exclusion::Damaged) && !seen.insert(id) {
                 continue;
             }
 

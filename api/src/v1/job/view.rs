@@ -64,7 +64,7 @@ pub struct JobPreview<'a> {
 /// Messages that a job leaves alone for one reason.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobExclusion {
-    /// `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter` or `open_saga`.
+    /// `unreleased`, `expired`, `saga`, `ordered`, `resent`, `topic_copy`, `erased`, `open`, `dead_letter`, `open_saga` or `damaged`.
     #[schema(value_type = String, example = "unreleased")]
     pub reason: &'static str,
     /// The reason as readable text.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub use batch::{BatchInput, BatchItem, BatchView};
 pub(super) use filter::{ListQuery, MAX_LIMIT, NAME, READERS, label, list_query, visible_messages};
 pub use hub_types::message::{AttemptView, MessagePage, MessageView, WaitingFor};
-pub(super) use read::{authorize_change, conflict, find, no_message, show};
+pub(super) use read::{authorize_change, conflict, find, no_message, require_visible, show};
 pub(super) use search::search;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;

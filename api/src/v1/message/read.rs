@@ -54,7 +54,7 @@ pub(crate) async fn find(
 }
 
 /// The problem for a message that does not exist, or that the caller may not see.
-fn require_visible(caller: &Caller, found: Option<Record>) -> Result<Record, Problem> {
+pub(crate) fn require_visible(caller: &Caller, found: Option<Record>) -> Result<Record, Problem> {
     found.filter(|record| caller.can_see(&record.message)).ok_or_else(no_message)
 }
 

@@ -29,11 +29,13 @@ pub(crate) async fn search(
     let batch = if key.is_some() { MAX_LIMIT } else { query.limit };
 
     let mut items: Vec<Record> = Vec::new();
+    let mut damaged = Vec::new();
     let mut bytes = 0;
     let mut after = query.after;
     let (next, searched_to) = 'search: loop {
         let page = hub.store.list(&query.filter, after, batch);
         let page = hub.store_call(hub.deadline(), page).await.map_err(read_problem)?;
+        damaged.extend(page.damaged);
 
         for record in page.items {
             if key.is_some() && record.message.ordering_key.as_deref() != key {
@@ -59,7 +61,7 @@ pub(crate) async fn search(
     if key.is_some() {
         sort_by_place(hub, &mut items).await?;
     }
-    Ok(FoundMessages { page: Page { items, next }, searched_to })
+    Ok(FoundMessages { page: Page { items, next, damaged }, searched_to })
 }
 
 const fn cursor_after(record: &Record) -> Cursor {

@@ -121,7 +121,7 @@ impl MessageStore for FakeStore {
         });
         let items: Vec<Record> = found.take(limit as usize).cloned().collect();
         let next = items.last().filter(|_| items.len() == limit as usize);
-        Ok(Page { next: next.map(|last| Cursor(last.message.id)), items })
+        Ok(Page { next: next.map(|last| Cursor(last.message.id)), items, damaged: Vec::new() })
     }
 
     async fn dead_groups(

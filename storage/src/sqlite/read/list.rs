@@ -32,10 +32,10 @@ impl Reader {
         let ids = PageCandidates::merge(found, filter.order, limit);
         let sizes = sizes(&mut transaction, ids.candidates()).await?;
         let (page, next) = ids.into_page(|id| sizes.get(&id).copied().unwrap_or(0));
-        let (mut items, _damaged) = records(&mut transaction, &page, self.damaged()).await?;
+        let (mut items, damage) = records(&mut transaction, &page, self.damaged()).await?;
         transaction.commit().await.map_err(DbError::sql(during))?;
         items.sort_unstable_by(|one, other| filter.order.compare(one.message.id, other.message.id));
-        Ok(Page { items, next })
+        Ok(Page { items, next, damaged: damage.into_keys().collect() })
     }
 
     /// Reads one page of the open messages of an ordering key, head first, without attempts.
@@ -59,9 +59,9 @@ impl Reader {
             })
         };
         let page = KeyPage::new(rows.iter().map(read).collect::<Result<_, DbError>>()?, limit);
-        let (items, _damaged) = records(&mut transaction, &page.ids(), self.damaged()).await?;
+        let (items, damage) = records(&mut transaction, &page.ids(), self.damaged()).await?;
         transaction.commit().await.map_err(DbError::sql(during))?;
-        Ok(page.with_records(items))
+        Ok(Page { damaged: damage.into_keys().collect(), ..page.with_records(items) })
     }
 }
 

@@ -422,7 +422,7 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
     let reader = machine.reader();
     let intact = reader.record(id(3)).await.unwrap().unwrap();
     assert_eq!((intact.status, intact.attempts.len()), (Status::Cancelled, 1));
-    let listed = async || reader.list(&Filter::default(), None, 10).await.unwrap().items.len();
+    let listed = async || reader.list(&Filter::default(), None, 10).await.unwrap();
     for (damage, delivered) in [
         ("content = replace(content, 'abc', 'abd')", 1),
         ("status = 'cancellee'", 2),
@@ -441,7 +441,8 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
         reader.scrub_messages().await.unwrap();
         assert_eq!(reader.damaged().wait_for_any().await, [id(3)], "found before anyone reads it: {damage}");
         assert!(reader.recheck(id(3)).await.is_err() && !reader.damaged().is_empty(), "{damage}");
-        assert_eq!(listed().await, 4, "{damage}");
+        assert_eq!(listed().await.items.len(), 4, "{damage}");
+        assert_eq!(listed().await.damaged, [id(3)], "{damage}");
         assert!(
             matches!(reader.record(id(3)).await, Err(DbError::Corrupt(_))),
             "a damaged message is shown: {damage}"
@@ -454,7 +455,7 @@ async fn a_damaged_message_hides_no_other_and_is_replaced_by_a_whole_copy() {
         reader.replace(&intact).await.unwrap();
         assert!(reader.damaged().is_empty(), "{damage}");
         assert_eq!(reader.record(id(3)).await.unwrap().unwrap(), intact, "{damage}");
-        assert_eq!(listed().await, 5, "{damage}");
+        assert_eq!(listed().await.items.len(), 5, "{damage}");
     }
     let later = Record { status: Status::Expired, ..intact.clone() };
     reader.replace(&later).await.unwrap();

@@ -219,7 +219,7 @@ impl<'a> JobRunner<'a> {
 
             // The job reports these as skipped, because its caller must not take them for erased.
             let kept =
-                found.excluded.iter().filter(|(_, exclusion)| exclusion.keeps_content()).map(|(id, _)| id.0);
+                found.excluded.iter().filter(|(_, exclusion)| action == Action::Erase && exclusion.keeps_content()).map(|(id, _)| id.0);
             matched += messages.chain(sagas).chain(kept).filter(&mut is_new).count() as u64;
 
             if action == Action::Backfill {
