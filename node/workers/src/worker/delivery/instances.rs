@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use hub_core::id::InstanceId;
 use hub_core::outlier::InstanceLoad;
 
+use super::stalls::StallTracker;
+
 /// Minimum time without a response before an instance counts as quiet. If another one has answered since, several calls that wait
 /// at the same time share it: an instance that has just begun to hang must not collect calls for a second.
 const MIN_QUIET_TIME: Duration = Duration::from_secs(1);
@@ -16,7 +18,7 @@ const QUIET_LATENCY_FACTOR: u32 = 4;
 #[derive(Debug)]
 struct ActiveInstance {
     id: InstanceId,
-    calls: u32,
+    attempts: StallTracker,
     /// When it got the first of them, or last answered.
     last_activity: Instant,
 }
@@ -35,39 +37,61 @@ pub(super) struct InstanceTracker {
 impl InstanceTracker {
     pub(super) fn start(&mut self, instance: &InstanceId, now: Instant) {
         match self.active.iter_mut().find(|active| active.id == *instance) {
-            Some(active) => active.calls += 1,
-            None => self.active.push(ActiveInstance { id: instance.clone(), calls: 1, last_activity: now }),
+            Some(active) => active.attempts.start(now),
+            None => {
+                let mut attempts = StallTracker::default();
+                attempts.start(now);
+                self.active.push(ActiveInstance { id: instance.clone(), attempts, last_activity: now });
+            }
         }
     }
 
-    /// Records the end of an attempt. `latency`: how long the response took, if there was one.
-    pub(super) fn end(&mut self, instance: &InstanceId, now: Instant, latency: Option<Duration>) {
+    /// Records the end of the attempt that began at `started`. `latency`: how long the response took, if there was one.
+    pub(super) fn end(
+        &mut self,
+        instance: &InstanceId,
+        started: Instant,
+        now: Instant,
+        latency: Option<Duration>,
+    ) {
         if let Some(took) = latency {
             self.mean_latency = (self.mean_latency * 7 + took) / 8;
             self.last_response = Some(now);
         }
         for active in self.active.iter_mut().filter(|active| active.id == *instance) {
-            active.calls = active.calls.saturating_sub(1);
+            active.attempts.remove(started);
             if latency.is_some() {
                 active.last_activity = now;
             }
         }
-        self.active.retain(|active| active.calls > 0);
+        self.active.retain(|active| active.attempts.in_flight() > 0);
     }
 
     /// The load of this instance.
     pub(super) fn load(&self, instance: &InstanceId, now: Instant) -> InstanceLoad {
         let active = self.active.iter().find(|active| active.id == *instance);
         active.map_or_else(InstanceLoad::default, |active| InstanceLoad {
-            in_flight: active.calls,
+            in_flight: active.attempts.in_flight(),
             stalled: self.is_quiet(active, now),
         })
+    }
+
+    /// See [`StallTracker::has_earlier`].
+    pub(super) fn has_earlier(
+        &self,
+        instance: &InstanceId,
+        started: Instant,
+        stall_after: Duration,
+        now: Instant,
+    ) -> bool {
+        let active = self.active.iter().find(|active| active.id == *instance);
+        active.is_some_and(|active| active.attempts.has_earlier(started, stall_after, now))
     }
 
     /// The number of attempts at quiet instances. Zero if all `count` instances are quiet, because then the target is just slow.
     pub(super) fn stuck_attempts(&self, count: usize, now: Instant) -> u32 {
         let quiet = || self.active.iter().filter(|active| self.is_quiet(active, now));
-        if quiet().count() < count { quiet().map(|active| active.calls).sum() } else { 0 }
+        if quiet().count() < count { quiet().map(|active| active.attempts.in_flight()).sum() } else { 0 }
     }
 
     /// Whether this instance, one of `count`, has been silent for so long that it will probably never answer. If all are silent,
@@ -83,7 +107,8 @@ impl InstanceTracker {
 
     fn is_quiet(&self, active: &ActiveInstance, now: Instant) -> bool {
         let silence = now.saturating_duration_since(active.last_activity);
-        let shared = (MIN_QUIET_TIME / active.calls.max(1)).max(self.mean_latency * QUIET_LATENCY_FACTOR);
+        let shared = (MIN_QUIET_TIME / active.attempts.in_flight().max(1))
+            .max(self.mean_latency * QUIET_LATENCY_FACTOR);
         silence >= self.quiet_threshold()
             || (silence >= shared && self.last_response > Some(active.last_activity))
     }
@@ -110,7 +135,7 @@ mod tests {
         }
         assert!(!instances.load(&hangs, at(999)).stalled, "nobody answers");
         instances.start(&quick, at(0));
-        instances.end(&quick, at(8), Some(Duration::from_millis(8)));
+        instances.end(&quick, at(0), at(8), Some(Duration::from_millis(8)));
         assert_eq!(instances.load(&hangs, at(249)), InstanceLoad { in_flight: 4, stalled: false });
         assert_eq!(instances.load(&hangs, at(250)), InstanceLoad { in_flight: 4, stalled: true });
         // It is left out only after a whole second.
@@ -124,7 +149,7 @@ mod tests {
         assert!(!instances.load(&quick, at(1_007)).stalled && instances.load(&quick, at(1_008)).stalled);
         // If both are silent, only the one that has been silent for much longer is lost.
         assert!(!instances.is_unresponsive(&hangs, 2, at(2_000)));
-        instances.end(&quick, at(2_000), Some(Duration::from_millis(100)));
+        instances.end(&quick, at(8), at(2_000), Some(Duration::from_millis(100)));
         assert!(instances.load(&quick, at(3_500)).stalled);
         assert!(
             instances.is_unresponsive(&hangs, 2, at(4_000))
@@ -147,15 +172,15 @@ mod tests {
         // If all instances are slow, it takes longer until one counts as quiet.
         for _ in 0..20 {
             instances.start(&quick, at(1_000));
-            instances.end(&quick, at(1_000), Some(Duration::from_millis(800)));
+            instances.end(&quick, at(1_000), at(1_000), Some(Duration::from_millis(800)));
         }
         assert!(!instances.load(&slow, at(2_000)).stalled && instances.load(&slow, at(3_500)).stalled);
         instances.start(&slow, at(3_500));
-        instances.end(&slow, at(3_500), None);
+        instances.end(&slow, at(3_500), at(3_500), None);
         assert_eq!(instances.load(&slow, at(3_600)), InstanceLoad { in_flight: 2, stalled: true });
-        instances.end(&slow, at(3_600), Some(Duration::from_millis(800)));
+        instances.end(&slow, at(0), at(3_600), Some(Duration::from_millis(800)));
         assert_eq!(instances.load(&slow, at(3_600)), InstanceLoad { in_flight: 1, stalled: false });
-        instances.end(&slow, at(3_700), None);
+        instances.end(&slow, at(900), at(3_700), None);
         assert_eq!(instances.load(&slow, at(9_000)), InstanceLoad::default());
     }
 }

@@ -375,9 +375,9 @@ impl<'a> InstanceGuard<'a> {
         let now = shared.clock.instant();
 
         let table = shared.table.lock();
-        table
-            .target(target)
-            .is_some_and(|target| target.has_earlier_at(&self.instance, self.started, stall_after, now))
+        table.target(target).is_some_and(|target| {
+            target.instances.has_earlier(&self.instance, self.started, stall_after, now)
+        })
     }
 
     /// Records that the instance has responded, whatever the status.

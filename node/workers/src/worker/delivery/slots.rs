@@ -37,7 +37,6 @@ pub(super) struct TargetSlots {
     /// Attempts in progress at each instance.
     pub(super) instances: InstanceTracker,
     stalls: StallTracker,
-    stalls_by_instance: HashMap<InstanceId, StallTracker>,
 }
 
 impl TargetSlots {
@@ -47,19 +46,6 @@ impl TargetSlots {
 
     fn is_idle(&self) -> bool {
         self.used() == 0
-    }
-
-    /// See [`StallTracker::has_earlier`].
-    pub(super) fn has_earlier_at(
-        &self,
-        instance: &InstanceId,
-        started: Instant,
-        stall_after: Duration,
-        now: Instant,
-    ) -> bool {
-        self.stalls_by_instance
-            .get(instance)
-            .is_some_and(|stalls| stalls.has_earlier(started, stall_after, now))
     }
 }
 
@@ -289,7 +275,6 @@ impl SlotTable {
         let held = self.entry(target);
         held.instances.start(instance, now);
         held.stalls.start(now);
-        held.stalls_by_instance.entry(instance.clone()).or_default().start(now);
     }
 
     /// Records the end of an attempt at `instance` that began at `started`.
@@ -302,16 +287,8 @@ impl SlotTable {
         response: Option<ResponseSummary>,
     ) {
         if let Some(held) = self.targets.get_mut(target) {
-            held.instances.end(instance, now, response.map(|response| response.took));
-            let is_delivered = response.is_some_and(|response| response.is_success);
-            held.stalls.end(started, is_delivered);
-
-            if let Some(stalls) = held.stalls_by_instance.get_mut(instance) {
-                stalls.end(started, is_delivered);
-                if stalls.is_empty() {
-                    held.stalls_by_instance.remove(instance);
-                }
-            }
+            held.instances.end(instance, started, now, response.map(|response| response.took));
+            held.stalls.end(started, response.is_some_and(|response| response.is_success));
         }
     }
 

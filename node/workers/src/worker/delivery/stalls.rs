@@ -21,11 +21,16 @@ impl StallTracker {
 
     /// Records the end of the attempt that began at `started`.
     pub(super) fn end(&mut self, started: Instant, is_delivered: bool) {
-        if let Ok(position) = self.started.binary_search(&started) {
-            self.started.remove(position);
-        }
+        self.remove(started);
         if is_delivered {
             self.last_delivered = self.last_delivered.max(Some(started));
+        }
+    }
+
+    /// The same for a caller that does not ask what is [overtaken](Self::overtaken).
+    pub(super) fn remove(&mut self, started: Instant) {
+        if let Ok(position) = self.started.binary_search(&started) {
+            self.started.remove(position);
         }
     }
 
@@ -44,8 +49,9 @@ impl StallTracker {
         self.count(|other| other <= started) > self.stalled(threshold, now) + 1
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.started.is_empty()
+    /// The number of attempts in progress.
+    pub(super) fn in_flight(&self) -> u32 {
+        u32::try_from(self.started.len()).unwrap_or(u32::MAX)
     }
 
     /// The number of attempts, from the oldest on, whose start passes the test.

@@ -218,8 +218,11 @@ impl<'a> JobRunner<'a> {
             let sagas = found.sagas.iter().map(|saga| saga.0);
 
             // The job reports these as skipped, because its caller must not take them for erased.
-            let kept =
-                found.excluded.iter().filter(|(_, exclusion)| action == Action::Erase && exclusion.keeps_content()).map(|(id, _)| id.0);
+            let kept = found
+                .excluded
+                .iter()
+                .filter(|(_, exclusion)| action == Action::Erase && exclusion.keeps_content())
+                .map(|(id, _)| id.0);
             matched += messages.chain(sagas).chain(kept).filter(&mut is_new).count() as u64;
 
             if action == Action::Backfill {
