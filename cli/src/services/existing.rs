@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hub_core::registry::{HealthCheck, Service};
+use hub_core::registry::{HealthCheck, Service, TargetUrl};
 use message_hub_client::{Answer, Call, Client, Error, segment, source};
 use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::BASE;
 
@@ -62,6 +62,21 @@ impl ExistingService {
     /// The revision to change.
     pub(super) fn revision(&self) -> Option<u64> {
         self.service.get("revision")?.as_u64()
+    }
+
+    /// Gives each known address in a registration the id and the weight of its instance, for which there are no options.
+    pub(super) fn merge_instances(&self, mut registration: Value) -> Value {
+        let url =
+            |instance: &Value| instance["url"].as_str()?.parse::<TargetUrl>().ok().map(|url| url.to_string());
+        let known = self.service["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
+
+        for instance in registration.get_mut("instances").and_then(Value::as_array_mut).into_iter().flatten()
+        {
+            if let Some(old) = known.iter().find(|old| url(old) == url(instance)) {
+                *instance = json!({"id": old["id"], "url": old["url"], "weight": old["weight"]});
+            }
+        }
+        registration
     }
 
     /// The registration with all that the service keeps.
@@ -134,7 +149,6 @@ impl ExistingService {
 #[cfg(test)]
 mod tests {
     use message_hub_client::Options;
-    use serde_json::json;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 

@@ -125,13 +125,18 @@ impl Register {
         let mut tries = 1..MAX_CONFLICT_RETRIES;
         loop {
             let before = ExistingService::read(client, name).await?;
+            let body = match &before {
+                Some(before) if self.file.is_none() => before.merge_instances(requested.clone()).to_string(),
+                _ => body.to_owned(),
+            };
+
             let kept = before.as_ref().filter(|_| self.preserves_settings(requested));
             let call = match kept {
                 Some(before) => {
-                    let body = before.merge(body).map_err(Failure::failed)?;
+                    let body = before.merge(&body).map_err(Failure::failed)?;
                     self.call_with_body(body).if_match(self.if_match.or_else(|| before.revision()))
                 }
-                None => self.call_with_body(body.to_owned()),
+                None => self.call_with_body(body),
             };
             let may_repeat = kept.is_some() && self.if_match.is_none();
             match client.send(call).await {

@@ -58,6 +58,7 @@ async fn assert_every_field(user: &User<'_>, after: &str) -> anyhow::Result<()> 
 
     let sent = registration();
     let (_, stored) = Http::new().get(&format!("{}/api/v1/services/stock", user.url)).await?;
+    assert_eq!(stored["instances"].as_array().map(Vec::len), Some(1), "after {after}");
     for field in fields.iter().filter(|field| !NOT_SHOWN.contains(&field.as_str())) {
         assert!(sent.pointer(field).is_some(), "give {field} a value in `registration`");
         assert_eq!(stored.pointer(field), sent.pointer(field), "{field} after {after}");
@@ -76,6 +77,8 @@ async fn every_field_of_a_registration_survives_the_command_line_and_a_manifest(
     for command in [
         "services register --file stock.json",
         &format!("services register stock {FLAGS}"),
+        &format!("services register stock http://127.0.0.1:1 {FLAGS}"),
+        "services register stock http://127.0.0.1:1/",
         "services limit stock --rate 9",
     ] {
         user.succeed(command).await?;
