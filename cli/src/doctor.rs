@@ -1,16 +1,16 @@
 //! `doctor`: checks everything that a node needs. Prints one line for each part, with the cure if something is wrong.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hub_core::port::{Check, CheckStatus};
-use hub_node::config::{self, ServeFlags};
+use hub_node::config::{self, ServeFlags, file_name};
 use hub_node::data_folder::Endpoints;
 use hub_node::doctor::{Finding, diagnose};
 use message_hub_client::Options;
 use serde_json::json;
 
-use super::args::OutputArgs;
+use super::args::{OutputArgs, read_ca_file};
 use super::{Exit, Failure, Output, health};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,18 +21,22 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Args {
     #[command(flatten)]
     flags: Box<ServeFlags>,
+    /// Authorities (PEM) that signed the running node's certificate, if you set rest.tls.
+    #[arg(long, env = "MESSAGE_HUB_CA_FILE", hide_env_values = true, value_name = "FILE", value_parser = file_name())]
+    ca_file: Option<PathBuf>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let authorities = read_ca_file(args.ca_file.as_deref())?;
     let findings: Vec<Finding> = match config::load(&args.flags.inputs()) {
         Ok(loaded) => {
             let doubts = loaded.warnings.iter().map(Finding::from_warning);
             let mut findings: Vec<_> = doubts.chain(diagnose(&loaded.config).await).collect();
             // Otherwise, the node would only repeat what was found.
             if !findings.iter().any(Finding::is_failing) {
-                findings.extend(ask_running_node(&loaded.config.node.data).await);
+                findings.extend(ask_running_node(&loaded.config.node.data, authorities).await);
             }
             findings
         }
@@ -51,10 +55,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Only a running node knows whether its database is the current one, whether its writes end, and how far away its peers are.
-async fn ask_running_node(folder: &Path) -> Option<Finding> {
+async fn ask_running_node(folder: &Path, authorities: Option<Vec<u8>>) -> Option<Finding> {
     let url = Endpoints::read(folder)?.rest_url.parse().ok()?;
-    let client =
-        Options { urls: vec![url], token: None, timeout: NODE_TIMEOUT, authorities: None }.build().ok()?;
+    let client = Options { urls: vec![url], token: None, timeout: NODE_TIMEOUT, authorities }.build().ok()?;
     let mut checks = health::fetch_checks(&client.one_round()).await?;
 
     let problems = [
