@@ -159,7 +159,8 @@ pub(crate) fn nested_table<'a>(
 
 /// Text from elsewhere on one line, without control characters.
 pub(crate) fn one_line(text: &str) -> String {
-    printable(text).split_whitespace().collect::<Vec<_>>().join(" ")
+    // A problem has one indented line for each wrong field.
+    printable(&text.replace("\n  ", "; ")).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Puts a JSON text on one line. Its line breaks are all between tokens: in strings, they are escaped.

@@ -148,7 +148,7 @@ impl<M: StateMachine> Core<M> {
                 tracing::warn!(
                     %group,
                     needs = index(self.vote_hold.until()),
-                    "there is no leader, and this node lacks entries that it may have acknowledged: it votes only for a node that has them, so start the other nodes"
+                    "there is no leader, and this node lacks entries that it may have acknowledged: it votes only for a node that has them. If such a node is down, start it"
                 );
             }
             was_blocked = is_blocked;
