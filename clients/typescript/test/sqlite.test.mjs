@@ -289,3 +289,17 @@ test("an iterator that waits for the next transaction does not block it for ever
   await until(() => !connection.inTransaction);
   assert.deepEqual(await database.transaction(effects), []);
 });
+
+test("a connection gets a busy timeout unless it has its own", () => {
+  for (const [own, expected] of [
+    [0, 5000],
+    [70, 70],
+  ]) {
+    const connection = new Libsql(":memory:");
+    connection.exec(`PRAGMA busy_timeout = ${own}`);
+
+    new SQLiteDatabase(connection);
+
+    assert.equal(connection.prepare("PRAGMA busy_timeout").get().timeout, expected);
+  }
+});

@@ -17,6 +17,7 @@ import {
 
 /** The iterator that holds up a rollback may itself be waiting for the next transaction. */
 const MAX_ROLLBACK_WAIT_MS = 5000;
+const BUSY_TIMEOUT_MS = 5000;
 const RETRY_MS = 10;
 const READ_ONLY = "readonly database";
 const ENDED = "the transaction has ended, or has not begun";
@@ -44,6 +45,10 @@ type Rows = Iterator<unknown>;
  */
 export class SQLiteDatabase<Connection extends SQLiteConnection> extends Database<Connection> {
   constructor(connection: Connection) {
+    // A relay writes to the same file, and by default `node:sqlite` fails at once instead of waiting for it.
+    const [busy] = connection.prepare("PRAGMA busy_timeout").all() as { timeout: number | bigint }[];
+    if (!busy?.timeout) connection.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}`);
+
     // A vote must survive a power cut, and some drivers do not sync the write-ahead log by default.
     connection.exec("PRAGMA synchronous = FULL");
     connection.exec(schemaSql("sqlite"));
