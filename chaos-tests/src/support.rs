@@ -213,3 +213,8 @@ pub fn value_of(metrics: &str, series: &str) -> anyhow::Result<f64> {
     let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no {series}"))?.parse()?)
 }
+
+/// A time in a response, as seconds since 1970.
+pub fn unix_second(time: &Value) -> anyhow::Result<i64> {
+    Ok(time.as_str().context("a time")?.parse::<jiff::Timestamp>()?.as_second())
+}

@@ -27,7 +27,7 @@ async fn the_oldest_message_has_its_true_age_where_the_cluster_was_founded_a_day
     harness.fakes.store.ahead.store(86_400_000, Ordering::SeqCst);
     harness.fakes.store.depth.store(3, Ordering::SeqCst);
     harness.fakes.clock.1.store(86_400_000, Ordering::SeqCst);
-    let backlog = harness.call(Call::get(&format!("{STOCK}/backlog")).admin()).await.expect(200).json();
+    let backlog = harness.read(&format!("{STOCK}/backlog")).await;
     assert_eq!(backlog["oldest"], Timestamp::from_millis(NOW_MS - 1_500).to_string());
     assert_eq!(backlog["oldest_age_s"], 1.5);
 }

@@ -9,7 +9,7 @@ use crate::harness::{Call, Harness, token};
 
 const BATCH: &str = "/api/v1/messages/batch";
 
-fn item(target: &str) -> Value {
+pub(crate) fn item(target: &str) -> Value {
     json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1})
 }
 

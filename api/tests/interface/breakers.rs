@@ -4,12 +4,11 @@ use hub_core::access::Scope;
 use hub_core::breaker::{BreakerVote, Cause, Counts, Report, WindowSnapshot};
 use hub_core::control::{BreakerCommand, Command, Reply};
 use hub_core::error::code;
-use hub_core::id::{NodeId, RequestId};
+use hub_core::id::NodeId;
 use hub_core::outlier::{Cooldown, CooldownCause};
 use hub_core::port::{LiveBreaker, PeerWindow, ProposeError, StoreError};
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
-use uuid::Uuid;
 
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, TestResponse, token};
@@ -26,10 +25,6 @@ async fn get(harness: &Harness, rest: &str) -> TestResponse {
 
 async fn post(harness: &Harness, rest: &str, body: Value) -> TestResponse {
     harness.call(Call::post(&at(rest)).admin().json(&body)).await
-}
-
-fn apply(harness: &Harness, command: Command) -> Reply {
-    harness.fakes.control.apply(RequestId(Uuid::nil()), command).reply
 }
 
 /// Makes the nodes 1 to `nodes` members of the cluster. Call this first.
@@ -56,7 +51,7 @@ fn report_failures_at(harness: &Harness, node: u64, service: &str, epoch: u64) {
         retry_after_ms: None,
     };
     let reports = BreakerCommand::Reports { node: NodeId(node), reports: vec![report] };
-    assert_eq!(apply(harness, Command::Breaker(reports)), Reply::Changed(1));
+    assert_eq!(harness.apply(Command::Breaker(reports)), Reply::Changed(1));
 }
 
 /// Opens the breaker of a service, in a cluster of three nodes that were [`init_cluster`].
@@ -185,7 +180,7 @@ async fn a_resting_instance_is_shown_until_its_service_is_resumed() {
     let live = resting(instance["id"].as_str().unwrap(), until.as_millis());
     // Only the other node delivers.
     harness.fakes.neighbours.windows.lock().insert(NodeId(2), PeerWindow::Reported(live));
-    let shown = harness.call(Call::get(&path).admin()).await.expect(200).json();
+    let shown = harness.read(&path).await;
     assert_eq!(shown["retry_at"], until.to_string());
     assert_eq!(shown["held_back_by"], "retry_after");
     let resting = health().await.expect(200).json()["instances"][0]["resting"].clone();
@@ -213,15 +208,14 @@ async fn an_open_breaker_speaks_for_a_service_that_nobody_checks() {
     harness.register("stock").await;
     for (service, status) in [("stock", "critical"), ("checked", "passing")] {
         let path = format!("/api/v1/services/{service}");
-        let shown = harness.call(Call::get(&path).admin()).await.expect(200).json();
+        let shown = harness.read(&path).await;
         assert_eq!(shown["status"], "passing");
         report_failures(&harness, 2, service);
         report_failures(&harness, 3, service);
-        let shown = harness.call(Call::get(&path).admin()).await.expect(200).json();
+        let shown = harness.read(&path).await;
         assert_eq!(shown["status"], status, "{service}");
     }
-    let critical =
-        harness.call(Call::get("/api/v1/services?status=critical").admin()).await.expect(200).json();
+    let critical = harness.read("/api/v1/services?status=critical").await;
     assert_eq!(critical["items"].as_array().unwrap().len(), 1);
 }
 
@@ -242,7 +236,7 @@ async fn lists_are_paged_and_filtered() {
             .map(|item| item["service"].as_str().unwrap().to_owned())
             .collect()
     };
-    let page = harness.call(Call::get(&format!("{BREAKERS}?limit=3")).admin()).await.expect(200).json();
+    let page = harness.read(&format!("{BREAKERS}?limit=3")).await;
     assert_eq!(names(&page), ["a", "b", "c"]);
     let cursor = page["next_cursor"].as_str().unwrap();
     let page = harness
@@ -251,10 +245,9 @@ async fn lists_are_paged_and_filtered() {
         .expect(200)
         .json();
     assert_eq!((names(&page), &page["next_cursor"]), (vec!["d".to_owned()], &Value::Null));
-    let open = harness.call(Call::get(&format!("{BREAKERS}?state=open")).admin()).await.expect(200).json();
+    let open = harness.read(&format!("{BREAKERS}?state=open")).await;
     assert_eq!(names(&open), ["b", "d"]);
-    let half =
-        harness.call(Call::get(&format!("{BREAKERS}?state=half_open")).admin()).await.expect(200).json();
+    let half = harness.read(&format!("{BREAKERS}?state=half_open")).await;
     assert_eq!(names(&half), Vec::<String>::new());
     for query in ["state=ajar", "limit=0", "colour=red"] {
         harness
@@ -507,9 +500,7 @@ async fn what_a_service_registered_with_counts_until_an_operator_says_otherwise(
     let body = |threshold: u32| json!({"name": "stock", "url": "http://stock.test", "breaker": {"failure_threshold": threshold}});
     let register = |body: Value| Call::post("/api/v1/services/register").admin().json(&body);
     harness.call(register(body(7))).await.expect(201);
-    let config = async |harness: &Harness| {
-        harness.call(Call::get(&at("stock")).admin()).await.expect(200).json()["config"].clone()
-    };
+    let config = async |harness: &Harness| harness.read(&at("stock")).await["config"].clone();
     let shown = config(&harness).await;
     assert_eq!((&shown["own"], &shown["registered"]), (&json!(false), &json!(true)));
     assert_eq!((&shown["failure_threshold"], &shown["window_s"]), (&json!(7), &json!(30)));

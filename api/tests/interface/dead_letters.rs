@@ -33,8 +33,7 @@ async fn dead_letter(harness: &Harness, extra: Option<(&str, Value)>) -> String 
 async fn shown_replayed_and_discarded() {
     let harness = Harness::new();
     let id = dead_letter(&harness, None).await;
-    let list =
-        harness.call(Call::get(&format!("{DEAD_LETTERS}?service=stock")).admin()).await.expect(200).json();
+    let list = harness.read(&format!("{DEAD_LETTERS}?service=stock")).await;
     assert_eq!(list["items"][0]["reason"], "exhausted");
     assert_eq!(list["items"][0]["dead_at"], "2026-11-23T08:55:00.123Z");
     let path = format!("{DEAD_LETTERS}/{id}");
@@ -131,7 +130,7 @@ async fn grouped_by_cause() {
     }
     let last = send_dead_letter(&harness, &admin, "shop", "stock", exhausted).await;
     send_dead_letter(&harness, &admin, "post", "bank", exhausted).await;
-    let found = harness.call(Call::get(GROUPS).admin()).await.expect(200).json();
+    let found = harness.read(GROUPS).await;
     let items = found["items"].as_array().unwrap();
     assert_eq!((items.len(), &found["complete"]), (3, &json!(true)));
     let died = "2026-11-23T08:55:00.123Z";
@@ -146,13 +145,12 @@ async fn grouped_by_cause() {
         let pairs = group["filter"].as_object().unwrap().iter();
         let pairs = pairs.map(|(name, value)| format!("{name}={}", encoded(value.as_str().unwrap())));
         let query = pairs.collect::<Vec<_>>().join("&");
-        let listed =
-            harness.call(Call::get(&format!("{DEAD_LETTERS}?{query}")).admin()).await.expect(200).json();
+        let listed = harness.read(&format!("{DEAD_LETTERS}?{query}")).await;
         let listed = listed["items"].as_array().unwrap();
         assert_eq!(listed.len() as u64, group["count"], "{query}");
         assert_eq!(listed[0]["id"], group["example"], "{query}");
     }
-    let bank = harness.call(Call::get(&format!("{GROUPS}?service=bank")).admin()).await.expect(200).json();
+    let bank = harness.read(&format!("{GROUPS}?service=bank")).await;
     assert_eq!((bank["items"].as_array().unwrap().len(), &bank["items"][0]["count"]), (1, &json!(1)));
     let poster = token("post", &[Scope::MessagesRead]);
     assert_eq!(harness.call(Call::get(GROUPS).token(&poster)).await.expect(200).json(), bank, "only its own");
@@ -207,7 +205,7 @@ async fn count_for_discard(harness: &Harness, filter: &Value) -> Value {
 async fn a_job_on_a_group_takes_exactly_the_dead_letters_of_its_type_and_reason() {
     let harness = with_mixed_causes().await;
 
-    let found = harness.call(Call::get(GROUPS).admin()).await.expect(200).json();
+    let found = harness.read(GROUPS).await;
     let groups = found["items"].as_array().unwrap();
     assert_eq!(groups.iter().map(|group| group["count"].clone()).collect::<Vec<_>>(), [2, 1, 1]);
     assert_eq!(groups[0]["target_reason"], "Validation failed");

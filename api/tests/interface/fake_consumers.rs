@@ -134,7 +134,11 @@ impl ConsumerQueue for FakeConsumers {
         let has_key = |record: &&Record| {
             record.message.target == *target && record.message.ordering_key.as_deref() == Some(key)
         };
-        Ok(Page { items: self.0.records.lock().values().filter(has_key).cloned().collect(), next: None, damaged: Vec::new() })
+        Ok(Page {
+            items: self.0.records.lock().values().filter(has_key).cloned().collect(),
+            next: None,
+            damaged: Vec::new(),
+        })
     }
 
     fn listen(&self, _: Arc<dyn StoreListener>) {}

@@ -263,7 +263,10 @@ impl MessageStore for FakeStore {
         let more = items.len() > limit as usize;
         items.truncate(limit as usize);
         let next = items.last().filter(|_| more).or(stopped_at).map(|last| Cursor(last.message.id));
-        let damaged = items.extract_if(.., |record| *self.damaged.lock() == Some(record.message.id)).map(|record| record.message.id).collect();
+        let damaged = items
+            .extract_if(.., |record| *self.damaged.lock() == Some(record.message.id))
+            .map(|record| record.message.id)
+            .collect();
         Ok(Page { items, next, damaged })
     }
 

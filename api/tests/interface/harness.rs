@@ -299,6 +299,23 @@ impl Harness {
         TestResponse { status: parts.status, headers: parts.headers, bytes }
     }
 
+    /// A harness in which the push service `stock` is registered.
+    pub async fn with_stock() -> Self {
+        let harness = Self::new();
+        harness.register("stock").await;
+        harness
+    }
+
+    /// What an operator gets for this path, which must be a success.
+    pub async fn read(&self, path: &str) -> Value {
+        self.call(Call::get(path).admin()).await.expect(200).json()
+    }
+
+    /// Changes the control state without the API.
+    pub fn apply(&self, command: Command) -> Reply {
+        self.fakes.control.apply(RequestId(Uuid::nil()), command).reply
+    }
+
     /// Registers a service at a plain address.
     pub async fn register(&self, name: &str) {
         let body = json!({"name": name, "url": format!("http://{name}.test:9000")});

@@ -227,7 +227,7 @@ async fn an_administrator_decides_about_messages_whose_transaction_is_known_nowh
 }
 
 async fn unknown_transactions_finding(harness: &Harness) -> Option<Value> {
-    let overview = harness.call(Call::get("/api/v1/overview").admin()).await.expect(200).json();
+    let overview = harness.read("/api/v1/overview").await;
     let mut findings = overview["findings"].as_array().unwrap().iter();
     findings.find(|finding| finding["kind"] == "unknown_transactions").cloned()
 }

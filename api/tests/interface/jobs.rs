@@ -3,7 +3,6 @@
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, JobCommand, Reply};
 use hub_core::error::code;
-use hub_core::id::RequestId;
 use hub_core::job::{JobCounts, JobId, JobItem, JobProgress, MAX_RUNNING};
 use hub_core::message::Status;
 use hub_core::time::Timestamp;
@@ -16,14 +15,10 @@ use crate::harness::{Call, Harness, token};
 const DEAD_LETTERS: &str = "/api/v1/dead-letters/jobs";
 const MESSAGES: &str = "/api/v1/messages/jobs";
 
-fn apply(harness: &Harness, command: Command) -> Reply {
-    harness.fakes.control.apply(RequestId(Uuid::nil()), command).reply
-}
-
 /// A cluster that writes the newest formats.
 fn harness() -> Harness {
     let harness = Harness::new();
-    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
+    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     harness
 }
 
@@ -123,7 +118,7 @@ async fn a_job_is_begun_shown_and_stopped() {
     let counts = JobCounts { done: 1, skipped: 1, failed: 0 };
     let second = JobProgress { sequence: 1, matched: None, counts, next: vec![item(7)], ..blank.clone() };
     for turn in [blank, second] {
-        assert_eq!(apply(&rig, Command::Job(JobCommand::Progress(Box::new(turn)))), Reply::Changed(1));
+        assert_eq!(rig.apply(Command::Job(JobCommand::Progress(Box::new(turn)))), Reply::Changed(1));
     }
     let shown = rig.call(Call::get(&path).admin()).await.expect(200).json();
     let numbers = ["matched", "done", "skipped", "failed", "remaining"].map(|name| shown[name].as_u64());
@@ -210,7 +205,7 @@ async fn jobs_need_the_right_and_the_formats_and_room() {
     harness.call(Call::get(DEAD_LETTERS).token(&sender)).await.expect(403).rejected(code::SCOPE);
     let early = harness.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(422).json();
     assert!(early["detail"].as_str().unwrap().contains("message-hub cluster upgrade --finish"), "{early}");
-    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
+    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     for _ in 0..MAX_RUNNING {
         harness.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(202);
     }

@@ -27,15 +27,9 @@ fn with(field: &str, value: Value) -> Value {
     message
 }
 
-async fn harness() -> Harness {
-    let harness = Harness::new();
-    harness.register("stock").await;
-    harness
-}
-
 #[tokio::test]
 async fn accepted_and_shown_with_its_text_kept() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let content = r#"{"z":1.0, "a":[1e400,-0],"é":"\u00e9","n":12345678901234567890}"#;
     let body = format!(
         r#" {{"target_service":"stock","message_type":"t","priority":9,"content" : {content} ,"metadata":{{"b":1, "a":2}}}} "#
@@ -60,7 +54,7 @@ async fn accepted_and_shown_with_its_text_kept() {
 
 #[tokio::test]
 async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let response = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", response.json()["id"].as_str().unwrap());
     let shown = rig.call(Call::get(&path).admin()).await.expect(200);
@@ -75,7 +69,7 @@ async fn a_message_that_waits_for_its_targets_breaker_says_until_when() {
 
 #[tokio::test]
 async fn a_message_for_a_paused_service_shows_no_attempt_in_the_past() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     *rig.fakes.store.on_accept.lock() = Some(|record| {
         record.status = Status::Retrying;
         record.retry_at = Some(Timestamp::from_millis(NOW_MS - 1_000));
@@ -111,7 +105,7 @@ fn deliver_all(harness: &Harness) {
 
 #[tokio::test]
 async fn who_only_tracks_messages_does_not_see_what_they_say() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     deliver_all(&rig);
     let mut sent = message();
     sent["metadata"] = json!({"correlation_id": "order 7", "customer": "Ann"});
@@ -138,7 +132,7 @@ async fn who_only_tracks_messages_does_not_see_what_they_say() {
 
 #[tokio::test]
 async fn attempts_are_shown() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     deliver_all(&rig);
     let sent = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", sent.json()["id"].as_str().unwrap());
@@ -151,7 +145,7 @@ async fn attempts_are_shown() {
 
 #[tokio::test]
 async fn all_bad_fields_are_named() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let body = r#"{"sender_service":"Shop","message_type":7,"priority":10,"content":1,"content":2,"x/y":1,
         "metadata":[],"ttl_seconds":0,"max_retries":101}"#;
     let response =
@@ -174,14 +168,14 @@ async fn all_bad_fields_are_named() {
 
 #[tokio::test]
 async fn preferences_that_are_not_honoured_change_nothing() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let call = Call::post(SEND).admin().header("prefer", "wait=5, respond-async").json(&message());
     assert_eq!(rig.call(call).await.expect(202).header("preference-applied"), None);
 }
 
 #[tokio::test]
 async fn numbers_and_nulls_are_read_as_json_has_them() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     rig.call(Call::post(SEND).admin().json(&with("priority", json!(9.0)))).await.expect(202);
     rig.call(Call::post(SEND).admin().json(&with("priority", json!(null)))).await.expect(202);
     for (field, value) in [("priority", json!(8.5)), ("unknown", json!(null))] {
@@ -192,7 +186,7 @@ async fn numbers_and_nulls_are_read_as_json_has_them() {
 
 #[tokio::test]
 async fn malformed_bodies() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     for (body, detail) in
         [("{\n \"content\": tru}", "line 2 column"), ("", "empty"), ("{} x", "line 1 column")]
     {
@@ -250,7 +244,7 @@ async fn sizes_and_types() {
 
 #[tokio::test]
 async fn targets() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let unknown = with("target_service", json!("nobody"));
     let response =
         rig.call(Call::post(SEND).admin().json(&unknown)).await.expect(404).rejected(code::UNKNOWN_TARGET);
@@ -277,7 +271,7 @@ async fn targets() {
 
 #[tokio::test]
 async fn idempotency() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let send = |key: &str, body: &Value| keyed_call(key, body);
     let first = rig.call(send("k", &message())).await.expect(202);
     assert_eq!(first.header("idempotent-replayed"), None);
@@ -300,7 +294,7 @@ fn keyed_call(key: &str, body: &Value) -> Call {
 
 #[tokio::test]
 async fn failures_of_the_store() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let faults: [(StoreFault, u16, _); 6] = [
         (
             || StoreError::Unavailable { reason: "no leader".into(), retryable: true },
@@ -328,7 +322,7 @@ async fn failures_of_the_store() {
 
 #[tokio::test]
 async fn a_stuck_or_panicking_store_still_gets_an_answer() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     *rig.fakes.store.stuck.lock() = true;
     let response =
         rig.call(Call::post(SEND).admin().json(&message())).await.expect(504).rejected(code::UNKNOWN_OUTCOME);
@@ -342,7 +336,7 @@ async fn a_stuck_or_panicking_store_still_gets_an_answer() {
 
 #[tokio::test]
 async fn a_full_backlog() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     rig.register("full").await;
     let call = Call::post(SEND).admin().json(&with("target_service", json!("full")));
     let response = rig.call(call).await.expect(429).rejected(code::BACKLOG_FULL);
@@ -352,7 +346,7 @@ async fn a_full_backlog() {
 
 #[tokio::test]
 async fn lists_and_pages() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     for _ in 0..5 {
         rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     }
@@ -391,7 +385,7 @@ async fn lists_and_pages() {
 
 #[tokio::test]
 async fn who_sees_what() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let sent = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", sent.json()["id"].as_str().unwrap());
     for (service, status, count) in [("shop", 200, 1), ("stock", 200, 1), ("spy", 404, 0)] {
@@ -408,7 +402,7 @@ async fn who_sees_what() {
 
 #[tokio::test]
 async fn calling_back() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let sent = rig.call(Call::post(SEND).admin().json(&message())).await.expect(202);
     let path = format!("{SEND}/{}", sent.json()["id"].as_str().unwrap());
     let target = token("stock", &[Scope::MessagesSend]);
@@ -432,7 +426,7 @@ async fn calling_back() {
 #[tokio::test]
 async fn dates_are_true_where_the_cluster_was_founded_a_day_ahead() {
     const DAY: i64 = 86_400_000;
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     rig.fakes.clock.1.store(DAY, Ordering::SeqCst);
     let at = |seconds: i64| Timestamp::from_millis(NOW_MS + seconds * 1_000).to_string();
     let mut body = with("deliver_at", json!(at(60)));
@@ -447,7 +441,7 @@ async fn dates_are_true_where_the_cluster_was_founded_a_day_ahead() {
 
 #[tokio::test]
 async fn schedules_expiry_and_traces_reach_the_store() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let mut body = with("delay_seconds", json!(60));
     body["ttl_seconds"] = json!(120);
     body["metadata"] = json!({"correlation_id": "c1"});
@@ -464,7 +458,7 @@ async fn schedules_expiry_and_traces_reach_the_store() {
 
 #[tokio::test]
 async fn a_delivery_that_comes_back_to_the_hub_is_no_new_message() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let mut delivery = with("id", json!("019ab0c4-7d1e-7a3b-8f52-2b1f6f0c9f10"));
     delivery["created_at"] = json!("2026-11-23T08:55:00.123Z");
     delivery["attempt"] = json!(1);

@@ -24,7 +24,7 @@ async fn expect_in_use(harness: &Harness, call: Call) -> String {
 }
 
 async fn backlog_of_stock(harness: &Harness) -> Value {
-    harness.call(Call::get(&format!("{STOCK}/backlog")).admin()).await.expect(200).json()
+    harness.read(&format!("{STOCK}/backlog")).await
 }
 
 fn register_orders() -> Call {

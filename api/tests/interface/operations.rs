@@ -13,11 +13,11 @@ use crate::harness::{Call, Harness};
 #[tokio::test]
 async fn the_cluster_is_shown() {
     let harness = Harness::new();
-    let cluster = harness.call(Call::get("/api/v1/cluster").admin()).await.expect(200).json();
+    let cluster = harness.read("/api/v1/cluster").await;
     assert_eq!(cluster["cluster_id"], "00000000-0000-0000-0000-00000000002a");
     assert_eq!(cluster["groups"]["control"]["leader"], 2);
     assert_eq!(cluster["nodes"][2]["role"], "voter");
-    let quorum = harness.call(Call::get("/api/v1/cluster/quorum?without=2").admin()).await.expect(200).json();
+    let quorum = harness.read("/api/v1/cluster/quorum?without=2").await;
     assert_eq!(quorum["safe"], true);
     harness
         .call(Call::get("/api/v1/cluster/quorum?without=9").admin())
@@ -35,7 +35,7 @@ async fn what_is_wrong_with_each_node_is_shown_by_every_node() {
     let trouble = Trouble { check: "disk".into(), detail: "too little".into(), failing: true };
     harness.fakes.cluster.troubles.lock().insert(3, vec![trouble]);
     harness.fakes.cluster.set_check(CheckStatus::Degraded);
-    let cluster = harness.call(Call::get("/api/v1/cluster").admin()).await.expect(200).json();
+    let cluster = harness.read("/api/v1/cluster").await;
     let troubles = [0_usize, 1, 2].map(|node| &cluster["nodes"][node]["troubles"]);
     let own = json!({"store": {"status": "degraded", "detail": "as the test wants it"}});
     let third = json!({"disk": {"status": "failing", "detail": "too little"}});
@@ -174,7 +174,7 @@ async fn a_service_is_resumed_although_the_pauses_of_its_instances_go_on() {
     let harness = Harness::new();
     harness.register("stock").await;
     harness.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
-    let shown = harness.call(Call::get("/api/v1/services/stock").admin()).await.expect(200).json();
+    let shown = harness.read("/api/v1/services/stock").await;
     let instance = shown["instances"][0]["id"].as_str().unwrap();
     *harness.fakes.breakers.0.lock() = Some(resting(instance, NOW_MS + 300_000));
     *harness.fakes.control.faulty.lock() = Some(|command| matches!(command, Command::Breaker(_)));

@@ -3,9 +3,7 @@
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats};
 use hub_core::error::code;
-use hub_core::id::RequestId;
-use serde_json::{Value, json};
-use uuid::Uuid;
+use serde_json::json;
 
 use crate::harness::{Call, Harness, TestResponse, token};
 
@@ -17,7 +15,7 @@ const BREAKER: &str = "/api/v1/circuit-breakers/stock";
 
 async fn harness(formats: Formats) -> Harness {
     let harness = Harness::new();
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(formats));
+    harness.apply(Command::FinishUpgrade(formats));
     register(&harness).await.expect(201);
     harness
 }
@@ -41,10 +39,6 @@ async fn force_open(harness: &Harness) {
     harness.call(call).await.expect(200);
 }
 
-async fn get(harness: &Harness, path: &str) -> Value {
-    harness.call(Call::get(path).admin()).await.expect(200).json()
-}
-
 /// The service's recorded actions, oldest first, without the records of the requests.
 fn audited(harness: &Harness) -> Vec<String> {
     let audits = harness.fakes.store.audits.lock();
@@ -63,7 +57,7 @@ async fn a_service_cannot_end_an_operators_pause() {
         let paused = call_as_service(&rig, Call::put(PAUSE)).await.expect(200).json();
         assert_eq!(paused["pause"]["by"], "admin");
         call_as_service(&rig, Call::put(RESUME)).await.expect(403);
-        assert_eq!(get(&rig, STOCK).await["paused"], true);
+        assert_eq!(rig.read(STOCK).await["paused"], true);
         let expected =
             ["service.resume.refused stock", "service.pause stock", "service.resume.refused stock"];
         assert_eq!(audited(&rig), expected);
@@ -99,12 +93,12 @@ async fn registering_anew_clears_neither_a_forced_breaker_nor_a_pause() {
     rig.call(Call::put(PAUSE).admin()).await.expect(200);
     call_as_service(&rig, Call::delete(STOCK)).await.expect(204);
     assert_eq!(register(&rig).await.expect(201).json()["service"]["paused"], true);
-    assert_eq!(get(&rig, BREAKER).await["mode"], "forced_open");
+    assert_eq!(rig.read(BREAKER).await["mode"], "forced_open");
     assert_eq!(audited(&rig), ["service.remove stock", "service.register stock"]);
 
     rig.call(Call::delete(STOCK).admin()).await.expect(204);
     assert_eq!(register(&rig).await.expect(201).json()["service"]["paused"], false);
-    assert_eq!(get(&rig, BREAKER).await["mode"], "auto");
+    assert_eq!(rig.read(BREAKER).await["mode"], "auto");
 }
 
 #[tokio::test]
@@ -112,7 +106,7 @@ async fn a_removal_that_would_lose_a_decision_waits_for_the_upgrade() {
     let rig = harness(Formats::V0_2).await;
     force_open(&rig).await;
     call_as_service(&rig, Call::delete(STOCK)).await.expect(403).rejected(code::SCOPE);
-    assert_eq!(get(&rig, BREAKER).await["mode"], "forced_open");
+    assert_eq!(rig.read(BREAKER).await["mode"], "forced_open");
     assert_eq!(audited(&rig), ["service.remove.refused stock"]);
 }
 

@@ -24,7 +24,7 @@ async fn send(harness: &Harness, target: &str, update: fn(&mut Record)) {
 }
 
 async fn overview(harness: &Harness) -> Value {
-    harness.call(Call::get(OVERVIEW).admin()).await.expect(200).json()
+    harness.read(OVERVIEW).await
 }
 
 /// Kind, service and number of messages of each finding.

@@ -4,17 +4,15 @@
 use hub_core::access::Scope;
 use hub_core::control::{Command, Formats, RestoreParams};
 use hub_core::error::code;
-use hub_core::id::RequestId;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{BranchEnd, Vote};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
 use crate::harness::{Call, Harness, token};
 use crate::transactions::{ALL, at, begin, ends, harness, post, shop, transaction, votes};
 
 pub fn finish_upgrade(harness: &Harness) {
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::V0_2));
+    harness.apply(Command::FinishUpgrade(Formats::V0_2));
 }
 
 /// A committed transaction, in which `payment` had rolled back by itself.

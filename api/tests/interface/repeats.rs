@@ -9,6 +9,7 @@ use hub_core::time::Timestamp;
 use hub_core::transaction::Status;
 use serde_json::{Value, json};
 
+use crate::batches::item;
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, TestResponse};
 use crate::transactions::{ALL, at, begin, shop};
@@ -24,15 +25,11 @@ async fn harness() -> Harness {
     harness
 }
 
-fn message(target: &str) -> Value {
-    json!({"sender_service": "shop", "target_service": target, "message_type": "t", "content": 1})
-}
-
 /// Messages that are accepted until [`meanwhile`] has run.
 fn messages() -> [Value; 3] {
-    let mut expires = message("stock");
+    let mut expires = item("stock");
     expires["expires_at"] = json!(Timestamp::from_millis(NOW_MS + 10_000).to_string());
-    [expires, message("gone"), message("picky")]
+    [expires, item("gone"), item("picky")]
 }
 
 /// The first message expires, the second one's target leaves the registry, and the third one's target takes only other types.
@@ -137,7 +134,7 @@ async fn send_keyed(harness: &Harness, path: &str, body: &Value) -> TestResponse
 #[tokio::test]
 async fn a_repeat_of_a_discarded_message_says_that_it_is_cancelled() {
     let rig = harness().await;
-    let mut body = message("stock");
+    let mut body = item("stock");
     body["check"] = json!({"path": "/outbox"});
     let send = || send_keyed(&rig, "/api/v1/messages?hold=true", &body);
     let id = send().await.expect(202).json()["id"].as_str().unwrap().to_owned();
@@ -157,7 +154,7 @@ async fn a_repeat_shows_the_present_state_of_each_message() {
     for (list, status) in [("results", 200), ("messages", 202)] {
         let harness = crate::transactions::harness().await;
         let path = if status == 200 { BATCH.to_owned() } else { at(&begin(&harness).await, "/messages") };
-        let body = json!({"messages": [message("stock"), message("stock"), message("stock")]});
+        let body = json!({"messages": [item("stock"), item("stock"), item("stock")]});
         send_keyed(&harness, &path, &body).await.expect(status);
         let states = [MessageStatus::Delivered, MessageStatus::Cancelled, MessageStatus::DeadLetter];
         for (record, state) in harness.fakes.store.records.lock().values_mut().zip(states) {

@@ -1,16 +1,13 @@
 //! Registering a service that exists, or was removed: what stays as it is.
 
 use hub_core::error::code;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::harness::{Call, Harness, TestResponse};
+use crate::harness::{Call, Harness};
+use crate::services::register;
 
 const REGISTER: &str = "/api/v1/services/register";
 const STOCK: &str = "/api/v1/services/stock";
-
-async fn register(harness: &Harness, body: &Value) -> TestResponse {
-    harness.call(Call::post(REGISTER).admin().json(body)).await
-}
 
 #[tokio::test]
 async fn another_address_alone_changes_no_settings() {
@@ -22,10 +19,10 @@ async fn another_address_alone_changes_no_settings() {
         "health_check": {"path": "/up"}, "transactions": {"path": "/tx"},
         "message_types": ["a.b"], "metadata": {"z": 1}, "tags": ["blue"],
     });
-    register(&harness, &full).await.expect(201);
-    let before = harness.call(Call::get(STOCK).admin()).await.expect(200).json();
+    register(&harness, full).await.expect(201);
+    let before = harness.read(STOCK).await;
     let response =
-        register(&harness, &json!({"name": "stock", "url": "http://b.test"})).await.expect(200).json();
+        register(&harness, json!({"name": "stock", "url": "http://b.test"})).await.expect(200).json();
     let mut after = response["service"].clone();
     assert_eq!(after["instances"].as_array().unwrap().len(), 2);
     for changed in ["instances", "revision", "updated_at"] {
@@ -33,7 +30,7 @@ async fn another_address_alone_changes_no_settings() {
     }
     assert_eq!(after, before);
 
-    let response = register(&harness, &json!({"name": "stock", "tags": []})).await.expect(200).json();
+    let response = register(&harness, json!({"name": "stock", "tags": []})).await.expect(200).json();
     assert_eq!(response["service"]["delivery"]["path"], "/messages", "settings replace all others");
 }
 
@@ -57,7 +54,7 @@ async fn an_instance_that_was_removed_comes_back_under_the_same_key() {
         let call = Call::post(REGISTER).admin().header("idempotency-key", "start");
         call.json(&json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]}))
     };
-    register(&harness, &json!({"name": "stock", "url": "http://b.test"})).await.expect(201);
+    register(&harness, json!({"name": "stock", "url": "http://b.test"})).await.expect(201);
     harness.call(again()).await.expect(200);
     harness.call(Call::delete(&format!("{STOCK}/instances/a")).admin()).await.expect(204);
     let back = harness.call(again()).await.expect(200).json();
@@ -69,15 +66,15 @@ async fn an_instance_that_registers_again_has_sent_a_heartbeat() {
     let harness = Harness::new();
     let all = json!([{"id": "a", "url": "http://a.test"}, {"id": "b", "url": "http://b.test"}]);
     let body = json!({"name": "stock", "instances": all, "health_check": {"kind": "ttl"}});
-    register(&harness, &body).await.expect(201);
+    register(&harness, body).await.expect(201);
     let heard = || harness.fakes.heartbeats.received.lock().clone();
     assert_eq!(heard(), Vec::<String>::new(), "its time has just begun");
     let back = json!({"name": "stock", "instances": [{"id": "a", "url": "http://a.test"}]});
-    register(&harness, &back).await.expect(200);
+    register(&harness, back.clone()).await.expect(200);
     assert_eq!(heard(), ["stock/a"]);
     // Without a leader, the registration still succeeds: a new leader treats all instances as just heard from.
     *harness.fakes.heartbeats.leaderless.lock() = true;
-    register(&harness, &back).await.expect(200);
+    register(&harness, back).await.expect(200);
 }
 
 #[tokio::test]
@@ -87,8 +84,8 @@ async fn a_full_service_names_the_limit() {
         let instance = |number| json!({"id": format!("i{number}"), "url": format!("http://i{number}.test")});
         json!({"name": "stock", "instances": numbers.map(instance).collect::<Vec<_>>()})
     };
-    register(&harness, &of(0..1_000)).await.expect(201);
-    let full = register(&harness, &of(1_000..1_001)).await.expect(429).rejected(code::REGISTRY_FULL);
+    register(&harness, of(0..1_000)).await.expect(201);
+    let full = register(&harness, of(1_000..1_001)).await.expect(429).rejected(code::REGISTRY_FULL);
     assert!(full.json()["detail"].as_str().unwrap().contains("stock would have more than 1000 instances"));
 }
 
@@ -100,6 +97,6 @@ async fn any_revision_is_still_one() {
         call.json(&json!({"name": "stock", "url": "http://a.test"}))
     };
     harness.call(change()).await.expect(412).rejected(code::REVISION);
-    register(&harness, &json!({"name": "stock"})).await.expect(201);
+    register(&harness, json!({"name": "stock"})).await.expect(201);
     harness.call(change()).await.expect(200);
 }

@@ -277,7 +277,7 @@ async fn an_erasure_waits_until_the_end_message_is_stored_and_then_includes_it()
 #[tokio::test]
 async fn an_end_message_is_refused_until_the_upgrade_is_finished() {
     let harness = Harness::new();
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::V0_4));
+    harness.apply(Command::FinishUpgrade(Formats::V0_4));
 
     let refusal = post_with_end(&harness, "stock", json!({"message_type": "t"})).await;
 

@@ -2,24 +2,14 @@
 
 use hub_core::control::{Command, Formats, Gone};
 use hub_core::error::code;
-use hub_core::id::RequestId;
 use hub_core::time::Timestamp;
-use serde_json::{Value, json};
-use uuid::Uuid;
+use serde_json::json;
 
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness};
 
 const REGISTER: &str = "/api/v1/services/register";
 const STOCK: &str = "/api/v1/services/stock";
-
-fn apply(harness: &Harness, command: Command) {
-    harness.fakes.control.apply(RequestId(Uuid::nil()), command);
-}
-
-async fn get(harness: &Harness, path: &str) -> Value {
-    harness.call(Call::get(path).admin()).await.expect(200).json()
-}
 
 #[tokio::test]
 async fn wishes_are_kept_once_every_node_can_read_them() {
@@ -37,9 +27,9 @@ async fn wishes_are_kept_once_every_node_can_read_them() {
         assert!(response.json().to_string().contains("cluster upgrade --finish"));
         whole[*part] = wish.clone();
     }
-    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
+    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     harness.call(Call::post(REGISTER).admin().json(&whole)).await.expect(201);
-    let shown = get(&harness, STOCK).await;
+    let shown = harness.read(STOCK).await;
     assert_eq!(shown["delivery"]["idempotency_key"], "quoted");
     assert_eq!(shown["retry"]["never_on"], json!([409, 501]));
     assert_eq!(shown["health_check"]["headers"], json!({"x-api-key": "k"}));
@@ -63,16 +53,16 @@ async fn a_pause_says_who_asked_for_it_and_why() {
     // Nodes of the previous version could not read the details of a pause.
     let shown = harness.call(pause()).await.expect(200).json();
     assert_eq!((&shown["paused"], shown.get("pause")), (&json!(true), None));
-    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
+    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     let shown = harness.call(pause()).await.expect(200).json();
     let since = Timestamp::from_millis(NOW_MS).to_string();
     let expected = json!({"reason": "asked", "by": "admin", "comment": "stocktaking", "since": since});
     assert_eq!(shown["pause"], expected);
-    assert_eq!(get(&harness, &format!("{STOCK}/health")).await["pause"], expected);
-    assert_eq!(get(&harness, "/api/v1/services/health").await["items"][0]["pause"], expected);
+    assert_eq!(harness.read(&format!("{STOCK}/health")).await["pause"], expected);
+    assert_eq!(harness.read("/api/v1/services/health").await["items"][0]["pause"], expected);
     // Only an operator ends an operator's pause. Registering again does not.
     harness.register("stock").await;
-    assert_eq!(get(&harness, STOCK).await["paused"], true);
+    assert_eq!(harness.read(STOCK).await["paused"], true);
     let shown = harness.call(Call::put("/api/v1/services/stock/resume").admin()).await.expect(200).json();
     assert_eq!((&shown["paused"], shown.get("pause")), (&json!(false), None));
 }
@@ -81,20 +71,20 @@ async fn a_pause_says_who_asked_for_it_and_why() {
 async fn a_service_that_is_gone_says_so_until_it_registers_again() {
     let harness = Harness::new();
     harness.register("stock").await;
-    apply(&harness, Command::FinishUpgrade(Formats::V0_2));
+    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     let gone = |as_of| {
         let shown = harness.fakes.control.view().services.values().next().cloned().unwrap();
         let instance = shown.instances.values().next().cloned().unwrap();
         Gone { service: shown.name.clone(), instance: instance.id, url: instance.url, as_of }
     };
     let now = Timestamp::from_millis(NOW_MS);
-    apply(&harness, Command::Gone(gone(Timestamp::EPOCH)));
-    assert_eq!(get(&harness, STOCK).await["paused"], false, "it has changed since that was heard");
-    apply(&harness, Command::Gone(gone(now)));
-    assert_eq!(get(&harness, STOCK).await["pause"]["reason"], "gone");
+    harness.apply(Command::Gone(gone(Timestamp::EPOCH)));
+    assert_eq!(harness.read(STOCK).await["paused"], false, "it has changed since that was heard");
+    harness.apply(Command::Gone(gone(now)));
+    assert_eq!(harness.read(STOCK).await["pause"]["reason"], "gone");
     let tested = harness.call(Call::post("/api/v1/services/stock/test").admin()).await.expect(200).json();
     assert_eq!(tested["status"], "delivered", "a test shows that it is back: {tested}");
-    assert_eq!(get(&harness, STOCK).await["paused"], true, "a test changes nothing");
+    assert_eq!(harness.read(STOCK).await["paused"], true, "a test changes nothing");
     harness.register("stock").await;
-    assert_eq!(get(&harness, STOCK).await["paused"], false);
+    assert_eq!(harness.read(STOCK).await["paused"], false);
 }

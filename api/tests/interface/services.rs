@@ -6,13 +6,12 @@ use hub_core::access::Scope;
 use hub_core::control::{Command, HealthChange};
 use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
-use hub_core::id::{NodeId, RequestId};
+use hub_core::id::NodeId;
 use hub_core::message::{Attempt, Status};
 use hub_core::port::{CheckReport, CheckResult, ProposeError, ReadError};
 use hub_core::registry::Health;
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
-use uuid::Uuid;
 
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, token};
@@ -20,7 +19,7 @@ use crate::harness::{Call, Harness, token};
 const REGISTER: &str = "/api/v1/services/register";
 const SERVICES: &str = "/api/v1/services";
 
-async fn register(harness: &Harness, body: Value) -> crate::harness::TestResponse {
+pub(crate) async fn register(harness: &Harness, body: Value) -> crate::harness::TestResponse {
     harness.call(Call::post(REGISTER).admin().json(&body)).await
 }
 
@@ -217,13 +216,13 @@ async fn lists_pages_and_filters() {
         url: "http://c.test".into(),
         health: Health::Critical,
     };
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
+    harness.apply(Command::SetHealth(vec![change]));
     let critical =
         harness.call(Call::get(&format!("{SERVICES}?status=critical&consistency=stale")).admin()).await;
     assert_eq!(names(&critical), ["c"]);
     assert_eq!(critical.header("hub-consistency"), Some("stale"));
     harness.call(Call::get(&format!("{SERVICES}?status=ill")).admin()).await.expect(400);
-    let health = harness.call(Call::get(&format!("{SERVICES}/health")).admin()).await.expect(200).json();
+    let health = harness.read(&format!("{SERVICES}/health")).await;
     assert_eq!(
         health["items"][2],
         json!({
@@ -231,9 +230,9 @@ async fn lists_pages_and_filters() {
             "total": 1, "mode": "push"
         })
     );
-    let health = harness.call(Call::get(&format!("{SERVICES}/c/health")).admin()).await.expect(200).json();
+    let health = harness.read(&format!("{SERVICES}/c/health")).await;
     assert_eq!(health["instances"][0]["health"], "critical");
-    let routes = harness.call(Call::get(&format!("{SERVICES}/c/routes")).admin()).await.expect(200).json();
+    let routes = harness.read(&format!("{SERVICES}/c/routes")).await;
     assert_eq!(
         (&routes["protected"], &routes["instances"][0]["id"]),
         (&json!(true), &json!("i")),
@@ -241,13 +240,13 @@ async fn lists_pages_and_filters() {
     );
     let out = Call::put(&format!("{SERVICES}/c/instances/i/maintenance")).admin();
     harness.call(out.json(&json!({"maintenance": true}))).await.expect(200);
-    let routes = harness.call(Call::get(&format!("{SERVICES}/c/routes")).admin()).await.expect(200).json();
+    let routes = harness.read(&format!("{SERVICES}/c/routes")).await;
     assert_eq!(
         (&routes["protected"], &routes["instances"]),
         (&json!(false), &json!([])),
         "not under maintenance"
     );
-    let routes = harness.call(Call::get(&format!("{SERVICES}/a/routes")).admin()).await.expect(200).json();
+    let routes = harness.read(&format!("{SERVICES}/a/routes")).await;
     assert_eq!(routes["instances"][0]["url"], "http://a.test");
 }
 
@@ -458,7 +457,7 @@ async fn every_node_shows_the_last_check_or_says_why_it_cannot() {
     .into();
     let reported = [("b".parse().unwrap(), observed(Some(Health::Warning)))].into();
     harness.fakes.neighbours.checks.lock().insert(NodeId(2), reported);
-    let shown = harness.call(Call::get(&format!("{SERVICES}/stock/health")).admin()).await.expect(200).json();
+    let shown = harness.read(&format!("{SERVICES}/stock/health")).await;
     let check = |at: usize| {
         let instance = &shown["instances"][at];
         (instance["checked_by"].clone(), instance.get("last_check").cloned())

@@ -45,7 +45,7 @@ async fn with_traffic() -> Harness {
 }
 
 async fn get(harness: &Harness, rest: &str) -> Value {
-    harness.call(Call::get(&format!("/api/v1/stats{rest}")).admin()).await.expect(200).json()
+    harness.read(&format!("/api/v1/stats{rest}")).await
 }
 
 fn column(list: &Value, pointer: &str) -> Value {

@@ -3,7 +3,7 @@
 use hub_core::error::code;
 use serde_json::json;
 
-use crate::harness::{Call, Harness};
+use crate::harness::Harness;
 
 #[tokio::test]
 async fn an_invalid_tenant_is_refused_with_its_field() {
@@ -35,7 +35,7 @@ async fn the_largest_flow_is_listed_first() {
         harness.send("", message).await.expect(202);
     }
 
-    let flows = harness.call(Call::get("/api/v1/services/stock/flows").admin()).await.expect(200).json();
+    let flows = harness.read("/api/v1/services/stock/flows").await;
 
     let items = json!([{"sender_service": "shop", "tenant": "flood", "waiting": 2}, {"sender_service": "shop", "waiting": 1}]);
     assert_eq!(flows, json!({"items": items, "estimated": false}));

@@ -7,13 +7,12 @@ use hub_core::access::Scope;
 use hub_core::control::{ArchiveRow, Command};
 use hub_core::delivery::AttemptOutcome;
 use hub_core::error::code;
-use hub_core::id::{MessageId, NodeId, RequestId, SagaId};
+use hub_core::id::{MessageId, NodeId, SagaId};
 use hub_core::message::{Attempt, Extras, Status};
 use hub_core::saga::{Outcome, Saga};
 use hub_core::time::Timestamp;
 use hub_core::transaction::{Transaction, TransactionId};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness, admin, token};
@@ -147,7 +146,7 @@ async fn an_erased_saga_leaves_the_timeline_with_its_messages() {
 #[tokio::test]
 async fn an_old_transaction_is_found_by_the_time_of_its_message() {
     let harness = patient().await;
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::InitCluster { cluster: 42 });
+    harness.apply(Command::InitCluster { cluster: 42 });
     let begun = harness.call(Call::post("/api/v1/transactions").admin().json(&json!({}))).await.expect(201);
     let model = crate::transactions::transaction(&harness, &begun.json()["id"]);
     let message = json!({"target_service": "stock", "message_type": "t", "content": 1});
@@ -165,7 +164,7 @@ async fn an_old_transaction_is_found_by_the_time_of_its_message() {
         harness.fakes.store.archive.lock().insert(transaction.id.0, record);
     }
     while harness.fakes.control.view().revision <= 3_000 {
-        harness.fakes.control.apply(RequestId(Uuid::nil()), Command::InitCluster { cluster: 42 });
+        harness.apply(Command::InitCluster { cluster: 42 });
     }
 
     let timeline = get(&harness, TIMELINE, &admin()).await;

@@ -138,7 +138,7 @@ async fn since_needs_the_right_to_manage_topics_and_starts_one_job_however_often
         &harness.call(Call::get(TOPIC).admin()).await.json()["subscriptions"][0]["backfill"],
         backfill
     );
-    let jobs = harness.call(Call::get("/api/v1/messages/jobs").admin()).await.expect(200).json();
+    let jobs = harness.read("/api/v1/messages/jobs").await;
     assert_eq!(
         (jobs["items"].as_array().unwrap().len(), &jobs["items"][0]["subscriber"]),
         (1, &json!("stock"))

@@ -23,14 +23,8 @@ async fn waiting(harness: &Harness, query: &str, further: &Value) -> Value {
     let sent =
         harness.call(Call::post(&format!("{SEND}{query}")).admin().json(&body)).await.expect(202).json();
     let id = sent["id"].as_str().unwrap();
-    let mut shown = harness.call(Call::get(&format!("{SEND}/{id}")).admin()).await.expect(200).json();
+    let mut shown = harness.read(&format!("{SEND}/{id}")).await;
     serde_json::from_str(&shown["waiting_for"].take().to_string().replace(id, "ID")).unwrap()
-}
-
-async fn harness() -> Harness {
-    let harness = Harness::new();
-    harness.register("stock").await;
-    harness
 }
 
 #[tokio::test]
@@ -65,7 +59,7 @@ async fn for_what_keeps_the_target_from_all_messages() {
 
 #[tokio::test]
 async fn for_a_time() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let found = waiting(&rig, "", &json!({"delay_seconds": 60})).await;
     let minute = "2026-11-23T08:56:00.123Z";
     let expected =
@@ -94,7 +88,7 @@ async fn for_a_time() {
 /// What a message waits for after each update.
 async fn check(cases: impl IntoIterator<Item = (RecordUpdate, Value)>) {
     for (update, expected) in cases {
-        let rig = harness().await;
+        let rig = Harness::with_stock().await;
         *rig.fakes.store.on_accept.lock() = Some(update);
         assert_eq!(waiting(&rig, "", &json!({})).await, expected);
     }
@@ -211,7 +205,7 @@ async fn for_what_its_state_says() {
         (|record| record.status = Status::Delivered, Value::Null),
     ];
     check(cases).await;
-    let found = waiting(&harness().await, "", &json!({})).await;
+    let found = waiting(&Harness::with_stock().await, "", &json!({})).await;
     assert_eq!(
         (&found["reason"], &found["action"]),
         (&json!("turn"), &json!("message-hub services backlog stock"))
@@ -236,7 +230,7 @@ async fn for_other_content_if_its_target_refused_it() {
 
 #[tokio::test]
 async fn for_its_sender_to_confirm_it() {
-    let rig = harness().await;
+    let rig = Harness::with_stock().await;
     let expected = |more: &str| {
         json!({
             "reason": "sender",

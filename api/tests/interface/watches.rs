@@ -8,13 +8,12 @@ use axum::http::Request;
 use futures::StreamExt;
 use hub_core::control::{Command, HealthChange};
 use hub_core::error::code;
-use hub_core::id::{NodeId, RequestId};
+use hub_core::id::NodeId;
 use hub_core::port::ReadError;
 use hub_core::registry::Health;
 use hub_core::time::Timestamp;
 use serde_json::{Value, json};
 use tower::ServiceExt;
-use uuid::Uuid;
 
 use crate::breakers::{init_cluster, trip};
 use crate::fakes::NOW_MS;
@@ -36,7 +35,7 @@ fn names(answer: &TestResponse) -> Vec<String> {
 
 /// An entry that has nothing to do with services.
 fn apply_unrelated(harness: &Harness) {
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::Remove { node: NodeId(77) });
+    harness.apply(Command::Remove { node: NodeId(77) });
 }
 
 /// Sets the health of the service's first instance.
@@ -45,7 +44,7 @@ pub fn health(harness: &Harness, name: &str, health: Health) {
     let held = harness.fakes.control.view().services.get(&service).cloned().unwrap();
     let instance = held.instances.values().next().unwrap();
     let change = HealthChange { service, instance: instance.id.clone(), url: instance.url.clone(), health };
-    harness.fakes.control.apply(RequestId(Uuid::nil()), Command::SetHealth(vec![change]));
+    harness.apply(Command::SetHealth(vec![change]));
 }
 
 /// Starts a watch, checks that it waits, runs `act`, and returns the response.
@@ -131,7 +130,7 @@ async fn a_watch_of_breakers_wakes_when_the_next_probe_comes_sooner() {
     harness.call(Call::post("/api/v1/services/register").admin().json(&body)).await.expect(201);
     health(&harness, "stock", Health::Critical);
     trip(&harness, "stock");
-    let before = harness.call(Call::get(BREAKERS).admin()).await.expect(200).json();
+    let before = harness.read(BREAKERS).await;
     let call = harness.call(Call::get(&format!("{BREAKERS}?index={}&wait=60", before["index"])).admin());
     tokio::pin!(call);
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut call).await.is_err(), "did not wait");

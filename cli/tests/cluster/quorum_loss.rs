@@ -4,21 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::net::TcpListener;
 
 use crate::support::{
-    DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, leader, three_nodes_with, until, wait_for_voters,
+    DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, leader, message_to, three_nodes_with, until,
+    wait_for_voters,
 };
 
 /// Far less than the ten seconds that a write may wait, or the thirty of a drain; generous for a busy machine.
 const FAIL_FAST_LIMIT: Duration = Duration::from_secs(5);
-
-fn message(target: &str) -> Value {
-    json!({
-        "sender_service": "tester", "target_service": target, "message_type": "test.made", "content": {},
-    })
-}
 
 /// Waits until the node is not ready, and names the missing majority as the reason.
 async fn wait_until_unready(http: &Http, node: &TestNode) -> anyhow::Result<()> {
@@ -35,7 +30,7 @@ async fn wait_until_unready(http: &Http, node: &TestNode) -> anyhow::Result<()> 
 /// Both kinds of writes are refused soon, and the answer says for certain that nothing was done.
 async fn assert_writes_rejected(http: &Http, node: &TestNode) -> anyhow::Result<()> {
     let service = json!({"name": "other", "url": "http://127.0.0.1:9"});
-    for (path, body) in [("messages", message("target")), ("services/register", service)] {
+    for (path, body) in [("messages", message_to("target")), ("services/register", service)] {
         let url = format!("{}/api/v1/{path}", node.url);
         let write = http.post(&url, body);
         let (status, answer) =

@@ -27,7 +27,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::support::tls::{AUTHORITY, https_proxy};
-use super::support::{Http, TestNode, stop_all, three_nodes_with, until};
+use super::support::{Http, TestNode, message_to, stop_all, three_nodes_with, until};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const SENDER: &str = "00f067aa0ba902b7";
@@ -161,10 +161,6 @@ async fn send(http: &Http, url: &str, body: &Value, flags: &str) -> anyhow::Resu
     Ok(serde_json::from_slice(&bytes)?)
 }
 
-fn message() -> Value {
-    json!({"sender_service": "tester", "target_service": "target", "message_type": "test.made", "content": 1})
-}
-
 /// The trace context that the newest delivery brought.
 async fn delivered(received: &ReceivedHeaders) -> anyhow::Result<(String, String)> {
     let headers = until("delivered", || async { received.lock().pop().context("nothing came") }).await?;
@@ -190,7 +186,7 @@ async fn spans_lead_from_the_sender_through_two_nodes_to_the_target() -> anyhow:
     // The leader of the messages delivers them, and another node takes this one.
     let leader = super::support::leader(&http, &nodes[0].url, "messages").await?;
     let follower = nodes.iter().find(|node| node.id() != leader).context("no follower")?;
-    let sent = send(&http, &format!("{}/api/v1/messages", follower.url), &message(), "01").await?;
+    let sent = send(&http, &format!("{}/api/v1/messages", follower.url), &message_to("target"), "01").await?;
     let accept = collector.find(TRACE, "POST /api/v1/messages").await?;
     let commit = collector.find(TRACE, "commit").await?;
     let attempt = collector.find(TRACE, "deliver target").await?;
@@ -209,7 +205,7 @@ async fn spans_lead_from_the_sender_through_two_nodes_to_the_target() -> anyhow:
     assert_eq!(state, STATE);
 
     // The context of a trace that is not sampled is passed on unchanged.
-    send(&http, &format!("{}/api/v1/messages", follower.url), &message(), "00").await?;
+    send(&http, &format!("{}/api/v1/messages", follower.url), &message_to("target"), "00").await?;
     assert_eq!(delivered(&received).await?, (format!("00-{TRACE}-{SENDER}-00"), STATE.to_owned()));
 
     calls_stand_in_the_trace_of_their_transaction(&http, &follower.url, &collector).await?;
@@ -254,7 +250,7 @@ async fn the_last_spans_are_sent_before_a_node_ends() -> anyhow::Result<()> {
     let target = json!({"name": "target", "url": service(&received, &mut tasks).await?});
     let (status, answer) = http.post(&format!("{}/api/v1/services/register", node.url), target).await?;
     ensure!(status.is_success(), "{status}: {answer}");
-    send(&http, &format!("{}/api/v1/messages", node.url), &message(), "01").await?;
+    send(&http, &format!("{}/api/v1/messages", node.url), &message_to("target"), "01").await?;
     delivered(&received).await?;
     node.stop().await;
     let names: Vec<_> = collector.0.lock().iter().map(|seen| seen.span.name.clone()).collect();
@@ -287,7 +283,7 @@ async fn spans_reach_a_collector_with_a_certificate_of_a_private_authority() -> 
         let target =
             json!({"name": "target", "url": service(&ReceivedHeaders::default(), &mut tasks).await?});
         http.post(&format!("{}/api/v1/services/register", node.url), target).await?;
-        send(&http, &format!("{}/api/v1/messages", node.url), &message(), "01").await?;
+        send(&http, &format!("{}/api/v1/messages", node.url), &message_to("target"), "01").await?;
         collector.find(TRACE, "POST /api/v1/messages").await?;
         node.stop().await;
     }

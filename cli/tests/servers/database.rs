@@ -7,12 +7,12 @@ use hub_node::doctor::{Finding, diagnose};
 use hub_node::error::CodedError;
 use hub_test_servers::{ClosedPort, Kind, Namespace, Server};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::tls;
 use crate::support::{
-    DEADLINE, DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, configuration, settings, start_expecting_error,
-    stop_all, three_nodes_with, until,
+    DEADLINE, DEFAULT_RAFT_PROFILE, Http, Receiver, TestNode, configuration, message_to, settings,
+    start_expecting_error, stop_all, three_nodes_with, until,
 };
 
 async fn database_url() -> anyhow::Result<String> {
@@ -25,10 +25,6 @@ async fn readiness(http: &Http, node: &TestNode) -> anyhow::Result<(StatusCode, 
     let text =
         body.as_str().map_or_else(|| body["detail"].as_str().unwrap_or_default().to_owned(), str::to_owned);
     Ok((status, text))
-}
-
-fn message(target: &str) -> Value {
-    json!({"sender_service": "tester", "target_service": target, "message_type": "test.made", "content": 1})
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,13 +96,13 @@ async fn without_a_majority_the_last_node_takes_and_delivers_also_after_a_restar
         .await?;
         // Nobody can say whether a target that is not known here is registered.
         let (status, answer) =
-            http.post(&format!("{}/api/v1/messages", last.url), message("stranger")).await?;
+            http.post(&format!("{}/api/v1/messages", last.url), message_to("stranger")).await?;
         ensure!(
             status == StatusCode::SERVICE_UNAVAILABLE && answer["code"] == "HUB-1401",
             "{status}: {answer}"
         );
         // A message for a known target in the same batch is taken.
-        let batch = json!({"messages": [message("stranger"), message("target")]});
+        let batch = json!({"messages": [message_to("stranger"), message_to("target")]});
         let (_, answer) = http.post(&format!("{}/api/v1/messages/batch", last.url), batch).await?;
         let id = answer["results"][1]["id"].as_str().with_context(|| answer.to_string())?;
         http.wait_delivered(&last.url, id).await?;
@@ -168,7 +164,7 @@ async fn a_database_that_is_down_is_waited_for_and_missed() -> anyhow::Result<()
         "{status}: {text}"
     );
     http.register(&node.url, "target", &receiver).await?;
-    let (status, answer) = http.post(&format!("{}/api/v1/messages", node.url), message("target")).await?;
+    let (status, answer) = http.post(&format!("{}/api/v1/messages", node.url), message_to("target")).await?;
     ensure!(status == StatusCode::SERVICE_UNAVAILABLE && answer["code"] == "HUB-1406", "{status}: {answer}");
     server.start().await?;
     node.ready(&http).await?;

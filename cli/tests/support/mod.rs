@@ -430,3 +430,8 @@ pub(crate) async fn shell(line: &str, url: &str) -> anyhow::Result<String> {
     anyhow::ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
+
+/// The body of a small message.
+pub(crate) fn message_to(target: &str) -> Value {
+    json!({"sender_service": "tester", "target_service": target, "message_type": "test.made", "content": 1})
+}

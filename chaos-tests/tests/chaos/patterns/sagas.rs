@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use http_body_util::BodyExt;
 use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::servers::{Backends, ServerSet};
-use hub_chaos_tests::support::{DELIVERY_TIMEOUT, LOAD_TIMEOUT};
+use hub_chaos_tests::support::{DELIVERY_TIMEOUT, LOAD_TIMEOUT, unix_second};
 use hub_chaos_tests::{scenario, sizes, wait};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
@@ -111,7 +111,7 @@ async fn run(
             (0..sizes::current().senders).map(|client| send_transfers(&api, &records, client, &stop));
         tokio::try_join!(try_join_all(clients), faults)?;
         verify_ends(&records).await?;
-        verify_ticks(&api, &records, second(&created["next_runs"][0])?).await
+        verify_ticks(&api, &records, unix_second(&created["next_runs"][0])?).await
     };
     let shared = Arc::clone(&records);
     tokio::select! {
@@ -132,7 +132,7 @@ async fn respond(
     let mut records = records.lock();
     let status = match message.pointer("/schedule/scheduled_at") {
         Some(time) => {
-            records.ticks.entry(second(time)?).or_default().insert(message["id"].to_string());
+            records.ticks.entry(unix_second(time)?).or_default().insert(message["id"].to_string());
             200
         }
         None if message["message_type"] == "ended" => {
@@ -147,10 +147,6 @@ async fn respond(
         None => records.banks.book(serde_json::from_value(message)?),
     };
     Ok(Response::builder().status(status).body(String::new())?)
-}
-
-fn second(time: &Value) -> anyhow::Result<i64> {
-    Ok(time.as_str().context("a time")?.parse::<jiff::Timestamp>()?.as_second())
 }
 
 async fn send_transfers(
@@ -200,7 +196,7 @@ async fn transferred(records: &Mutex<Records>) -> anyhow::Result<()> {
 
 /// Checks every second from `first` to the schedule's next run.
 async fn verify_ticks(api: &Api, records: &Mutex<Records>, first: i64) -> anyhow::Result<()> {
-    let last = second(&api.get("/schedules/tick").await?["next_runs"][0])?;
+    let last = unix_second(&api.get("/schedules/tick").await?["next_runs"][0])?;
     wait::until("every firing has arrived", DELIVERY_TIMEOUT, async || {
         let missing: Vec<_> =
             (first..=last).filter(|second| !records.lock().ticks.contains_key(second)).collect();

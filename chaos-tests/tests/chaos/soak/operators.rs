@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::Context;
 use hub_chaos_tests::cluster::READY_TIMEOUT;
 use hub_chaos_tests::history::{Event, MaintenanceTask};
+use hub_chaos_tests::support::unix_second;
 use hub_chaos_tests::{program, wait};
 use hyper::Method;
 use serde_json::json;
 use tokio::process::Command;
 
-use super::services::unix_second;
 use super::world::{DEFERRING, PULLED, PUSHED, STRICT, TOPIC, World, change};
 
 /// Each is paused in its turn.

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::channel::mpsc::{self, UnboundedSender};
 use http_body_util::BodyExt;
 use hub_chaos_tests::history::{Answer, Event, MaintenanceTask, Recorder, Withdrawal};
+use hub_chaos_tests::support::unix_second;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use serde::Deserialize;
@@ -111,10 +112,6 @@ async fn respond(
 pub(super) fn decision(key: &str, commits: bool) -> Event {
     let key = key.to_owned();
     if commits { Event::Released { key } } else { Event::Withdrawn { key, outcome: Withdrawal::Certain } }
-}
-
-pub(super) fn unix_second(time: &Value) -> anyhow::Result<i64> {
-    Ok(time.as_str().context("a time")?.parse::<jiff::Timestamp>()?.as_second())
 }
 
 fn unix_now() -> anyhow::Result<i64> {
