@@ -19,13 +19,6 @@ fn a_breaker_survives_its_leaders() -> anyhow::Result<()> {
     scenario::run_concurrently("breakers-leaders", async |dir| Box::pin(survives(dir, Store::Embedded)).await)
 }
 
-#[test]
-fn a_breaker_survives_its_leaders_where_every_node_delivers() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-leaders-postgres", async |dir| {
-        Box::pin(survives(dir, Store::Postgres)).await
-    })
-}
-
 async fn survives(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     let mut harness = Harness::start(dir, store).await?;
     let mut parked = killed_while_undecided(&mut harness).await?;
@@ -171,4 +164,15 @@ async fn killed_while_half_open(harness: &mut Harness, victim: Victim) -> anyhow
         events.await?;
     }
     restart(harness, place).await
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_breaker_survives_its_leaders_where_every_node_delivers() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-leaders-postgres", async |dir| {
+            Box::pin(survives(dir, Store::Postgres)).await
+        })
+    }
 }

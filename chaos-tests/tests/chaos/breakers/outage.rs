@@ -25,14 +25,6 @@ const FLAPS: FailureMode = FailureMode::Responds(Behavior::Flaps);
 const THROTTLED: usize = 60;
 
 #[test]
-fn a_sick_target_is_left_alone() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-outage", async |dir| {
-        let illnesses = failure_modes(&[HANGS, FLAPS]);
-        Box::pin(outages(dir, Store::Embedded, 429, illnesses)).await
-    })
-}
-
-#[test]
 fn a_sick_target_is_left_alone_where_every_node_delivers() -> anyhow::Result<()> {
     scenario::run_concurrently("breakers-outage-postgres", async |dir| {
         let illnesses = failure_modes(&[FailureMode::Away, ERRS, FLAPS]);
@@ -164,4 +156,16 @@ async fn throttles(harness: &Harness, behavior: Behavior) -> anyhow::Result<()> 
     let after = harness.breaker(0, FAILING).await?;
     anyhow::ensure!(after.epoch == before.epoch, "{before:?} became {after:?}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_sick_target_is_left_alone() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-outage", async |dir| {
+            let illnesses = failure_modes(&[HANGS, FLAPS]);
+            Box::pin(outages(dir, Store::Embedded, 429, illnesses)).await
+        })
+    }
 }

@@ -23,11 +23,6 @@ fn a_new_subscriber_gets_each_key_whole_and_in_order_while_leaders_are_killed() 
     run("backfill", None)
 }
 
-#[test]
-fn a_new_subscriber_gets_each_key_whole_and_in_order_on_postgres() -> anyhow::Result<()> {
-    run("backfill-postgres", Some(ServerSet::Postgres))
-}
-
 /// What a subscriber has got.
 #[derive(Default)]
 struct Inbox {
@@ -176,4 +171,13 @@ async fn kill_leaders(cluster: &mut Cluster, api: &Api, is_embedded: bool) -> an
         cluster.ready().await?;
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_new_subscriber_gets_each_key_whole_and_in_order_on_postgres() -> anyhow::Result<()> {
+        run("backfill-postgres", Some(ServerSet::Postgres))
+    }
 }

@@ -22,14 +22,6 @@ fn a_long_key_waiting_callers_and_a_wide_fan_out_stop_no_other_service() -> anyh
     scenario::run_concurrently("limits", async |dir| run(dir, &[]).await)
 }
 
-#[test]
-fn a_long_key_waiting_callers_and_a_wide_fan_out_stop_no_other_service_on_postgres() -> anyhow::Result<()> {
-    scenario::run_concurrently("limits-postgres", async |dir| {
-        let backends = Backends::find(ServerSet::Postgres).await?;
-        run(dir, &backends.environment()).await
-    })
-}
-
 async fn run(dir: &TestDir, environment: &[(&'static str, String)]) -> anyhow::Result<()> {
     let settings = [SETTINGS.as_slice(), &[sizes::current().calm_profile]].concat();
     let cluster = Cluster::start_with(dir, 3, &settings, environment).await?;
@@ -154,4 +146,17 @@ async fn long_key(api: &Api) -> anyhow::Result<()> {
         api.post(&format!("{}/ack", message_path(&head)?), &json!({})).await?;
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_long_key_waiting_callers_and_a_wide_fan_out_stop_no_other_service_on_postgres() -> anyhow::Result<()>
+    {
+        scenario::run_concurrently("limits-postgres", async |dir| {
+            let backends = Backends::find(ServerSet::Postgres).await?;
+            run(dir, &backends.environment()).await
+        })
+    }
 }

@@ -20,11 +20,6 @@ const KEYS: usize = 50;
 const MAX_LAG: usize = 3;
 
 #[test]
-fn subscribers_get_each_key_in_order_on_postgres() -> anyhow::Result<()> {
-    run("topic-postgres", Some(ServerSet::Postgres))
-}
-
-#[test]
 fn subscribers_get_each_key_in_order_on_all_three_servers() -> anyhow::Result<()> {
     run("topic-servers", Some(ServerSet::Everything))
 }
@@ -121,5 +116,10 @@ mod extended {
     #[test]
     fn subscribers_get_each_key_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
         run("topic", None)
+    }
+
+    #[test]
+    fn subscribers_get_each_key_in_order_on_postgres() -> anyhow::Result<()> {
+        run("topic-postgres", Some(ServerSet::Postgres))
     }
 }
