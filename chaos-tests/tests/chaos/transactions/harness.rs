@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hub_chaos_tests::bank::Bank;
 use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::ledger::{Expectation, Ledger};
@@ -23,6 +24,8 @@ const BANKS: usize = 10;
 const INITIAL_BALANCE: i64 = 1_000;
 /// Time limit until no transaction is in doubt after the last fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// There are thousands of outcomes, and each fresh read waits for a quorum.
+const CONCURRENT_READS: usize = 32;
 
 /// Opens a bank with its own database, and registers it.
 async fn open_bank(number: usize, dir: &TestDir, cluster: &Cluster, urls: &[String]) -> anyhow::Result<Bank> {
@@ -190,15 +193,18 @@ impl Harness {
     /// others.
     async fn messages(&self, outcomes: &BTreeMap<String, &str>) -> anyhow::Result<()> {
         let ledger = Ledger::default();
-        for (number, (id, outcome)) in outcomes.iter().enumerate() {
-            let urls = self.cluster.urls()?;
-            let url = urls.get(number % urls.len()).context("a node")?;
+        let urls = self.cluster.urls()?;
+        let reads = outcomes.iter().zip(urls.iter().cycle()).map(|((id, outcome), url)| async move {
             let response = wait::until("a fresh read", LOAD_TIMEOUT, async || {
                 let response = self.cluster.client.get(&format!("{url}/api/v1/transactions/{id}")).await?;
                 anyhow::ensure!(response.status != 503, "{response:?}");
                 Ok(Some(response))
             });
-            let response = response.await?.success()?;
+            anyhow::Ok((outcome, response.await?.success()?))
+        });
+
+        let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_READS);
+        while let Some((outcome, response)) = reads.try_next().await? {
             anyhow::ensure!(response.text("status")? == *outcome, "told {outcome}: {response:?}");
             let expectation = if *outcome == "committed" { Expectation::Arrives } else { Expectation::Never };
             for message in response.body["messages"].as_array().context("its messages")? {
