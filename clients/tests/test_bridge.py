@@ -247,13 +247,20 @@ def test_refused_messages_without_ids_each_reach_the_error_queue_once(server, br
         assert broker.state(f"{queue}.errors").message_count == 0
 
 
-def test_an_unreadable_message_stops_its_route_and_stays_in_the_queue(server, broker, start, queue, target):
-    broker.publish(queue, "1", correlation_id=b"\xff")
+@both_kinds
+def test_binary_ids_and_names_arrive_percent_encoded(server, broker, start, target, kind):
+    queue = broker.queue(kind)
+    headers = {"nested": [{b"\xfe": 1}, None, True, 1 << 40], b"a\xff": "b"}
+    properties = {"correlation_id": b"\xff\x00", "app_id": b"\xff", "timestamp": 1, "priority": 1}
+    broker.publish(queue, "1", "1", message_id=b"\xff", headers=headers, **properties)
+    broker.publish(b"\xff", "2", exchange=broker.exchange(queue), type="t", message_id=b"\xfe")
 
     with start(server.env, to_hub(queue, target)) as bridge:
-        bridge.expect("stopped: .*not UTF-8")
-        assert not bridge.is_ready()
-        assert [body for _, _, body in broker.take(queue)] == [b"1"]
+        until(lambda: bridge.count("forwarded") == 3)
+
+    first, second = sorted(drain(target), key=lambda one: one["content"])
+    assert first["metadata"] == {"a%FF": "b", "correlation_id": "%FF%00"}
+    assert second["content"] == 2
 
 
 def test_a_stream_stops_its_route(server, broker, start, target):

@@ -116,7 +116,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let bridging = Box::pin(async {
         tokio::select! {
             result = routing => drop(result?),
-            () = stop_timeout => output::note("the last messages are not acked, so they will be delivered again"),
+            () = stop_timeout => output::note("the last messages are not acked, so they will be delivered again, unless they have reached their queue's delivery limit"),
             never = reporter.run() => match never {},
         }
         reporter.report_stop().await;

@@ -36,7 +36,7 @@ pub(super) enum RouteError {
     #[error("the hub's response does not match the request")]
     Mismatch,
     #[error(
-        "the queue's first message has an id, a type or a header's name that is not UTF-8: move it away, and restart the bridge"
+        "the broker has sent a malformed message: remove it from the queue before you restart the bridge"
     )]
     Unreadable,
     #[error(

@@ -1,5 +1,6 @@
 //! Connections to the broker. They do not reconnect by themselves: the service opens new ones.
 
+use std::convert::identity;
 use std::time::Duration;
 
 use lapin::uri::AMQPUri;
@@ -7,7 +8,7 @@ use lapin::{Channel, Connection, ConnectionProperties};
 
 use super::error::Error;
 use super::options::Options;
-use super::transport::{Transport, open_stream};
+use super::transport::{Layer, Transport, open_stream};
 
 /// Time limit for connecting, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,7 +19,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens a connection with the name `name`.
 pub(super) async fn open(options: &Options, name: String) -> Result<Connection, Error> {
-    connect(options.uri()?, options.authorities.clone(), name).await
+    connect(options.uri()?, options.authorities.clone(), name, identity).await
 }
 
 /// The same without the options of a node.
@@ -26,6 +27,7 @@ pub(super) async fn connect(
     uri: AMQPUri,
     authorities: Option<String>,
     name: String,
+    layer: Layer,
 ) -> Result<Connection, Error> {
     let properties = ConnectionProperties::default().with_connection_name(name.into());
     let connecting = Connection::connector(
@@ -34,7 +36,7 @@ pub(super) async fn connect(
         async move |uri, _runtime| {
             // The connection's own thread waits here, and must not outlive our timeout.
             let connected =
-                tokio::time::timeout(CONNECT_TIMEOUT, open_stream(&uri, authorities.as_deref())).await;
+                tokio::time::timeout(CONNECT_TIMEOUT, open_stream(&uri, authorities.as_deref(), layer)).await;
             let late = |_| std::io::Error::from(std::io::ErrorKind::TimedOut);
             Ok(connected.map_err(late)??)
         },

@@ -24,6 +24,9 @@ pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
+/// Wraps a connection, after TLS.
+pub(super) type Layer = fn(Box<dyn Duplex>) -> Box<dyn Duplex>;
+
 type Socket = Compat<Box<dyn Duplex>>;
 
 fn socket(stream: impl Duplex + 'static) -> Socket {
@@ -105,16 +108,17 @@ async fn connect(to: impl tokio::net::ToSocketAddrs) -> io::Result<TcpStream> {
 pub(super) async fn open_stream(
     uri: &AMQPUri,
     authorities: Option<&str>,
+    layer: Layer,
 ) -> io::Result<AsyncTcpStream<Socket>> {
     let host = uri.authority.host.as_str();
     let stream = connect((host, uri.authority.port)).await?;
-    let socket = match uri.scheme {
-        AMQPScheme::AMQP => socket(stream),
+    let stream: Box<dyn Duplex> = match uri.scheme {
+        AMQPScheme::AMQP => Box::new(stream),
         AMQPScheme::AMQPS => {
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
             let tls = hub_tls::trust(authorities.map(str::as_bytes)).map_err(io::Error::other)?;
-            socket(TlsConnector::from(Arc::new(tls)).connect(name, stream).await?)
+            Box::new(TlsConnector::from(Arc::new(tls)).connect(name, stream).await?)
         }
     };
-    Ok(AsyncTcpStream::Plain(socket))
+    Ok(AsyncTcpStream::Plain(layer(stream).compat()))
 }

@@ -1,6 +1,7 @@
 //! The queues and exchanges of applications, for `message-hub bridge`. They have nothing to do with the hub's own queues.
 
 mod consumer;
+mod escape;
 mod message;
 mod publisher;
 mod session;

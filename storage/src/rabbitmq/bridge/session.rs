@@ -7,6 +7,7 @@ use lapin::types::FieldTable;
 use lapin::uri::AMQPUri;
 use lapin::{Channel, Connection, ExchangeKind, Queue};
 
+use super::escape::escaping;
 use super::{Consumer, Publisher, ShortText};
 use crate::ServerUrl;
 use crate::rabbitmq::Error;
@@ -28,7 +29,8 @@ impl Endpoint {
 
     /// Opens a connection with this name. A refused login reads the URL's file again for the next call.
     pub async fn connect(&self, name: String) -> Result<Session, Error> {
-        let opened = connection::connect(parse_uri(&self.url)?, self.authorities.clone(), name).await;
+        let opened =
+            connection::connect(parse_uri(&self.url)?, self.authorities.clone(), name, escaping).await;
         if matches!(opened, Err(Error::Credentials(_) | Error::VirtualHost(_))) {
             self.url.reload(|url| url.parse::<AMQPUri>().ok()).await;
         }
