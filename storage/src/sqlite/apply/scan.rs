@@ -72,7 +72,7 @@ impl IndexScanner<'_> {
         Ok(self.scan(Queue::Leased, range, limit as usize).await?.iter().map(|at| at.id).collect())
     }
 
-    /// The message with the lowest place of each key that has any.
+    /// The message with the lowest place of each key that has any, in the order of their ids.
     pub(super) async fn first_of_keys(
         &mut self,
         mut keys: Vec<TargetKey>,
@@ -91,6 +91,8 @@ impl IndexScanner<'_> {
                 unread.extend(index.needs_read().then_some((key, index.unread)));
             }
             if unread.is_empty() {
+                // Cached keys were found first, and nodes differ in what they have cached.
+                found.sort_unstable();
                 return Ok(found);
             }
             let rows = deliveries::next_of_keys(self.connection.lock().await?.sql(), &unread).await?;

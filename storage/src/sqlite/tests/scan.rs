@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use hub_core::delivery::Ack;
+use hub_core::fairness::FRONT_OF_QUEUE;
 use hub_core::message::Priority;
 use hub_core::port::Take;
 
@@ -146,4 +147,30 @@ async fn a_damaged_row_stops_the_node_when_it_looks_for_due_messages() {
     let reader = machine.reader();
     reader.due(Timestamp::from_millis(NOW)).await.unwrap_err();
     assert!(reader.damage().unwrap().contains("checksum"));
+}
+
+#[tokio::test]
+async fn heads_that_go_to_the_front_get_the_same_order_on_a_node_that_has_restarted() {
+    let to_front = |index, key: &str| {
+        let message = NewMessage { ordering_key: Some(key.into()), ..message(index) };
+        let item = Item { virtual_time: Some(FRONT_OF_QUEUE), ..message.into() };
+        Command::Insert(Insert::new(vec![item], false, BacklogLimits::NONE))
+    };
+
+    let mut hashes = Vec::new();
+    for restarts in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut machine = open(folder.path()).await.unwrap();
+        upgrade(&mut machine).await;
+        super::run(&mut machine, [to_front(1, "a"), to_front(2, "a")]).await;
+        if restarts {
+            close(machine).await;
+            machine = open(folder.path()).await.unwrap();
+        }
+
+        super::run(&mut machine, [Command::Cancel(id(1)), to_front(3, "b")]).await;
+        hashes.push(machine.hashes()[0].value);
+    }
+
+    assert_eq!(hashes[0], hashes[1]);
 }

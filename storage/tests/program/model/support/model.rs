@@ -142,7 +142,7 @@ impl Model {
             command,
             Command::ExtendLeases(_) | Command::SetKeyRetention(_) | Command::TrimHistory(_)
         );
-        let ready: Vec<_> = self
+        let mut ready: Vec<_> = self
             .rows
             .values()
             .filter(|row| row.is_ready())
@@ -152,16 +152,26 @@ impl Model {
         let mut open: Vec<&mut Row> = self.rows.values_mut().filter(|row| row.open()).collect();
         open.sort_by_key(|row| row.place);
         let mut keys = BTreeSet::new();
+        let mut new_heads = BTreeMap::new();
         for row in open {
             let was_ready = row.is_ready();
             row.is_head = keys.insert((row.new.target.clone(), row.new.ordering_key.clone()));
-            if self.is_v0_4 && row.is_ready() && !was_ready {
-                let front = ready
-                    .iter()
-                    .filter(|(target, _)| *target == row.new.target)
-                    .fold(now, |front, (_, due)| front.min(*due));
+            if row.is_ready() && !was_ready {
+                new_heads.insert(row.new.id, row);
+            }
+        }
+
+        for row in new_heads.into_values() {
+            let front = ready
+                .iter()
+                .filter(|(target, _)| *target == row.new.target)
+                .fold(now, |front, (_, due)| front.min(*due));
+            if row.due == 0 {
+                row.due = front - 1;
+            } else if self.is_v0_4 {
                 row.due = row.due.max(front);
             }
+            ready.push((row.new.target.clone(), row.due));
         }
         reply
     }
