@@ -15,6 +15,8 @@ PID_FILE = "/tmp/rabbitmq.pid"
 KEEP_RUNNING = "while true; do PATH=/usr/lib/rabbitmq/bin:$PATH rabbitmq-server; done"
 # One scheduler that does not spin leaves the processors to the other tests.
 ERLANG_FLAGS = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none"
+# By default, the broker checks consumer timeouts once a minute.
+ERLANG_FLAGS += " -rabbit channel_tick_interval 500"
 
 
 class RabbitServer:

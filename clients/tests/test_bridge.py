@@ -349,6 +349,40 @@ def test_a_hub_that_is_down_uses_up_no_delivery_limit(broker, start, strict_queu
                 assert receive_contents(target, 3) == [1, 2, 3]
 
 
+def test_messages_that_the_queue_drops_at_its_consumer_timeout_still_reach_the_hub(broker, start, tmp_path):
+    dropped = broker.queue()
+    limits = {"x-delivery-limit": 0, "x-consumer-timeout": 3_000}
+    queue = broker.queue("quorum", limits | {"x-dead-letter-exchange": broker.exchange(dropped)})
+    broker.publish(queue, *map(str, range(15)), headers={"key": "a"})
+
+    with node(tmp_path, "messages.backlog_limit=10") as hub:
+        target = pull_service(hub)
+        with start(hub.env, to_hub(queue, target, **KEYED)) as bridge:
+            # These wait behind the batch that the bridge is sending.
+            bridge.expect("HUB-1206")
+            broker.publish(queue, *map(str, range(15, 20)), headers={"key": "a"})
+            broker.take(dropped, 5)
+
+            assert receive_contents(target, 20) == list(range(20))
+
+
+def test_a_route_goes_on_when_its_queue_is_recreated_while_messages_wait(broker, start, queue, tmp_path):
+    broker.publish(queue, *map(str, range(11)))
+
+    with node(tmp_path, "messages.backlog_limit=10") as hub:
+        target = pull_service(hub)
+        with start(hub.env, to_hub(queue, target)) as bridge:
+            bridge.expect("HUB-1206")
+            broker.publish(queue, "11")
+            until(lambda: broker.state(queue).message_count == 0)
+
+            with broker.channel() as channel:
+                channel.queue_delete(queue)
+            broker.publish(broker.queue(name=queue), "12")
+
+            assert sorted(receive_contents(target, 13)) == list(range(13))
+
+
 # --- One consumer for ordering keys ---
 
 

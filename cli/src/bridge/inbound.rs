@@ -2,7 +2,8 @@
 //! messages with their idempotency keys, and loses none.
 //!
 //! A quorum queue drops a message that was requeued too often. So the route consumes only once the hub responds, and holds its
-//! messages for as long as the hub or the error queue does not take them.
+//! messages for as long as the hub or the error queue does not take them. It forwards them even if the channel closes meanwhile,
+//! because the queue may have dropped them then.
 
 use std::time::Duration;
 
@@ -134,19 +135,21 @@ impl Inbound<'_> {
                 continue;
             };
 
-            // After a lost connection, the broker has requeued what is still in the buffer.
-            let batch = batch?.filter(|_| consumer.is_open()).ok_or(RouteError::Closed)?;
+            let batch = batch?.ok_or(RouteError::Closed)?;
             if batch.iter().any(Delivery::is_from_stream) {
                 return Err(RouteError::Stream);
             }
-            if self.route.ordering_key_header.is_some() && consumer.consumer_count().await? > 1 {
+            if self.route.ordering_key_header.is_some()
+                && consumer.is_open()
+                && consumer.consumer_count().await? > 1
+            {
                 return Err(RouteError::OtherConsumer);
             }
 
             let has_new = !batch.iter().all(Delivery::is_redelivered);
             let pending = self.convert(session, &consumer, batch).await?;
             self.forward(session, &consumer, pending).await?;
-            if has_new && prefetch < PREFETCH {
+            if has_new && prefetch < PREFETCH && consumer.is_open() {
                 return Ok(());
             }
         }
@@ -280,7 +283,7 @@ impl Inbound<'_> {
         while !copies.is_empty()
             && let Err(error) = self.publish_errors(session, &mut copies).await
         {
-            if !consumer.is_open() {
+            if !session.is_open() {
                 return Err(error);
             }
             self.supervisor.back_off(error).await?;

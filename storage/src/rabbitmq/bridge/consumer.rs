@@ -1,7 +1,8 @@
 //! Reads batches from an application's queue, and acks them. It never requeues a message, which a quorum queue would count towards
 //! its delivery limit.
 
-use futures::StreamExt as _;
+use futures::stream::{Fuse, TryReadyChunksError};
+use futures::{StreamExt as _, TryStreamExt as _};
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
 
@@ -13,8 +14,11 @@ use crate::rabbitmq::connection::with_timeout;
 /// A consumer of one queue.
 pub struct Consumer {
     pub(super) channel: Channel,
-    pub(super) deliveries: lapin::Consumer,
+    /// Fused, because the library reports the end only once, and that may be behind the last message of a batch.
+    pub(super) deliveries: Fuse<lapin::Consumer>,
     pub(super) queue: ShortText,
+    /// Why the channel has closed, until the messages that arrived before are returned.
+    pub(super) failure: Option<lapin::Error>,
 }
 
 impl Consumer {
@@ -23,11 +27,26 @@ impl Consumer {
         self.channel.status().connected()
     }
 
-    /// Waits for a message, and returns up to `max` that have arrived; `None` if the broker has ended the consumer.
+    /// Waits for a message, and returns up to `max` that have arrived; `None` if the broker has ended the consumer. After the channel
+    /// has closed, it returns all buffered messages before it fails.
     pub async fn next_batch(&mut self, max: usize) -> Result<Option<Vec<Delivery>>, Error> {
-        let Some(batch) = (&mut self.deliveries).ready_chunks(max).next().await else { return Ok(None) };
-        let batch: Result<_, _> = batch.into_iter().map(|delivery| delivery.map(Delivery)).collect();
-        batch.map(Some).map_err(Error::during("consume a queue"))
+        let failed = Error::during("consume a queue");
+        if let Some(failure) = self.failure.take() {
+            return Err(failed(failure));
+        }
+
+        let batch = match (&mut self.deliveries).try_ready_chunks(max).next().await {
+            None => return Ok(None),
+            Some(Ok(batch)) => batch,
+            Some(Err(TryReadyChunksError(batch, failure))) if batch.is_empty() => {
+                return Err(failed(failure));
+            }
+            Some(Err(TryReadyChunksError(batch, failure))) => {
+                self.failure = Some(failure);
+                batch
+            }
+        };
+        Ok(Some(batch.into_iter().map(Delivery).collect()))
     }
 
     /// How many consumers its queue has, including this one.
@@ -35,21 +54,21 @@ impl Consumer {
         Ok(find_queue(&self.channel, &self.queue).await?.consumer_count())
     }
 
-    /// Acks one message.
+    /// Acks one message, unless the channel has closed.
     pub async fn ack(&self, delivery: &Delivery) -> Result<(), Error> {
-        with_timeout(
-            "ack",
-            self.channel.basic_ack(delivery.0.delivery_tag, BasicAckOptions { multiple: false }),
-        )
-        .await
+        self.send_ack(delivery, BasicAckOptions { multiple: false }).await
     }
 
-    /// Acks a message and all before it.
+    /// Acks a message and all before it, unless the channel has closed.
     pub async fn ack_up_to(&self, delivery: &Delivery) -> Result<(), Error> {
-        with_timeout(
-            "ack",
-            self.channel.basic_ack(delivery.0.delivery_tag, BasicAckOptions { multiple: true }),
-        )
-        .await
+        self.send_ack(delivery, BasicAckOptions { multiple: true }).await
+    }
+
+    async fn send_ack(&self, delivery: &Delivery, options: BasicAckOptions) -> Result<(), Error> {
+        match with_timeout("ack", self.channel.basic_ack(delivery.0.delivery_tag, options)).await {
+            // The broker has requeued the message, and `next_batch` reports why.
+            Err(_) if !self.is_open() => Ok(()),
+            result => result,
+        }
     }
 }

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio_util::codec::{Decoder, FramedRead, LengthDelimitedCodec};
 use tokio_util::io::StreamReader;
 
-use self::Field::{Array, Fixed, LongString, ShortString, Table};
+use self::FieldType::{Array, Fixed, LongString, ShortString, Table};
 use crate::rabbitmq::transport::Duplex;
 
 const READ_BUFFER_BYTES: usize = 128 << 10;
@@ -25,12 +25,12 @@ const HEADER_FRAME: u8 = 2;
 /// The class and the method.
 const BASIC_DELIVER: [u8; 4] = [0, 60, 0, 60];
 /// Those two, consumer tag, delivery tag and flags, exchange, routing key.
-const DELIVER_FIELDS: [Field; 5] = [Fixed(4), ShortString, Fixed(9), ShortString, ShortString];
+const DELIVER_FIELDS: [FieldType; 5] = [Fixed(4), ShortString, Fixed(9), ShortString, ShortString];
 
 /// A header frame has a class, a weight and the body's size before the flags of its properties.
 const FLAGS_OFFSET: usize = 12;
 /// In the order of their flags, from the highest bit.
-const PROPERTIES: [Field; 14] = [
+const PROPERTIES: [FieldType; 14] = [
     ShortString, // content_type
     ShortString, // content_encoding
     Table,       // headers
@@ -48,7 +48,7 @@ const PROPERTIES: [Field; 14] = [
 ];
 
 #[derive(Clone, Copy)]
-enum Field {
+enum FieldType {
     Fixed(usize),
     ShortString,
     LongString,
@@ -111,7 +111,7 @@ fn escape_frame(frame: &[u8]) -> Option<Vec<u8>> {
     Some([head, &size, &escaped, rest].concat())
 }
 
-fn copy_field(field: Field, input: &mut &[u8], output: &mut Vec<u8>) -> Option<()> {
+fn copy_field(field: FieldType, input: &mut &[u8], output: &mut Vec<u8>) -> Option<()> {
     match field {
         Fixed(size) => output.put_slice(input.split_off(..size)?),
         LongString => put_sized(output, take_sized(input)?)?,
@@ -133,7 +133,7 @@ fn copy_field(field: Field, input: &mut &[u8], output: &mut Vec<u8>) -> Option<(
                 }
                 let tag = entries.try_get_u8().ok()?;
                 escaped.put_u8(tag);
-                copy_field(tagged_field(tag)?, &mut entries, &mut escaped)?;
+                copy_field(tagged_type(tag)?, &mut entries, &mut escaped)?;
             }
             put_sized(output, &escaped)?;
         }
@@ -142,7 +142,7 @@ fn copy_field(field: Field, input: &mut &[u8], output: &mut Vec<u8>) -> Option<(
 }
 
 /// The type of a value in a table or an array.
-const fn tagged_field(tag: u8) -> Option<Field> {
+const fn tagged_type(tag: u8) -> Option<FieldType> {
     Some(match tag {
         b'V' => Fixed(0),
         b't' | b'b' | b'B' => Fixed(1),

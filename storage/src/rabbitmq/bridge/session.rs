@@ -1,5 +1,6 @@
 //! One connection to the applications' broker. It does not reconnect: the bridge opens a new one.
 
+use futures::StreamExt as _;
 use lapin::options::{
     BasicConsumeOptions, BasicQosOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueDeclareOptions,
 };
@@ -126,8 +127,8 @@ impl Session {
             BasicConsumeOptions::default(),
             FieldTable::default(),
         );
-        let deliveries = with_timeout("consume a queue", consume).await?;
-        Ok(Consumer { channel, deliveries, queue: queue.clone() })
+        let deliveries = with_timeout("consume a queue", consume).await?.fuse();
+        Ok(Consumer { channel, deliveries, queue: queue.clone(), failure: None })
     }
 
     /// Opens a channel with publisher confirms.
