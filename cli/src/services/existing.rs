@@ -68,7 +68,7 @@ impl ExistingService {
     pub(super) fn merge_instances(&self, mut registration: Value) -> Value {
         let url =
             |instance: &Value| instance["url"].as_str()?.parse::<TargetUrl>().ok().map(|url| url.to_string());
-        let known = self.service["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let known = instances(&self.service);
 
         for instance in registration.get_mut("instances").and_then(Value::as_array_mut).into_iter().flatten()
         {
@@ -144,6 +144,11 @@ impl ExistingService {
         };
         left_out.filter_map(describe).collect()
     }
+}
+
+/// The instances of a service or a registration.
+pub(super) fn instances(service: &Value) -> &[Value] {
+    service.get("instances").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
 #[cfg(test)]

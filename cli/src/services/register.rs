@@ -10,7 +10,7 @@ use message_hub_client::{
 use serde_json::Value;
 use url::Url;
 
-use super::existing::ExistingService;
+use super::existing::{ExistingService, instances};
 use super::health::mark_unchecked;
 use super::{BASE, INSTANCES};
 use crate::arg_parsers::{self, Addresses, json_text, one_of, saturate};
@@ -233,10 +233,6 @@ fn show(output: Output, response: &Answer, registered: &Value) -> Result<(), Fai
         output::note("the secret signs deliveries; it is shown only now");
     }
     Ok(())
-}
-
-fn instances(service: &Value) -> &[Value] {
-    service.get("instances").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
 /// The addresses in a registration, as the hub writes them.
