@@ -3,6 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, Write};
 use std::os::unix::fs::FileExt;
+use std::thread;
 
 fn main() -> io::Result<()> {
     for line in io::stdin().lock().lines() {
@@ -42,6 +43,24 @@ fn step(words: &[&str]) -> io::Result<()> {
         ["link", from, to] => fs::hard_link(from, to),
         ["mkdir", path] => fs::create_dir(path),
         ["copy", from, to] => fs::copy(from, to).map(drop),
+        ["create-while-syncing", count] => create_while_syncing(count.parse().map_err(io::Error::other)?),
         _ => Err(io::Error::from(io::ErrorKind::InvalidInput)),
     }
+}
+
+/// Creates and removes a file again and again, while another thread syncs its folder.
+fn create_while_syncing(count: usize) -> io::Result<()> {
+    thread::scope(|scope| {
+        let creator = scope.spawn(|| {
+            (0..count).try_for_each(|_| {
+                File::create("temporary")?;
+                fs::remove_file("temporary")
+            })
+        });
+
+        while !creator.is_finished() {
+            File::open(".")?.sync_all()?;
+        }
+        creator.join().map_err(|_| io::Error::other("the creating thread panicked"))?
+    })
 }

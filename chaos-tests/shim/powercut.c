@@ -415,14 +415,17 @@ static int any_open(int folder, const char *path, int flags, mode_t mode) {
     char real[PATH_MAX];
     bool created = (flags & O_TMPFILE) == O_TMPFILE
         || (ready && (flags & O_CREAT) && fstatat(folder, path, &status, 0) != 0);
+
+    /* Until `watch` has forgotten the inode's previous file, a sync of the folder would give the new name that file's bytes. */
+    if (created) pthread_mutex_lock(&names_lock);
     int fd = (int)syscall(SYS_openat, folder, path, flags, mode);
-    if (!ready || fd < 0) return fd;
     int kept = errno;
-    if (fstat(fd, &status) == 0 && S_ISREG(status.st_mode) && below_root(fd, real)) {
+    if (ready && fd >= 0 && fstat(fd, &status) == 0 && S_ISREG(status.st_mode) && below_root(fd, real)) {
         if (flags & (O_SYNC | O_DSYNC)) die("not modelled", "O_SYNC");
         struct file *file = watch(&status, created);
         if (flags & O_TRUNC) shortened(file, 0);
     }
+    if (created) pthread_mutex_unlock(&names_lock);
     errno = kept;
     return fd;
 }

@@ -90,6 +90,13 @@ fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 #[test]
+fn a_file_may_be_created_while_another_thread_syncs_its_folder() -> anyhow::Result<()> {
+    let fixture = Fixture::new("shim-concurrent")?;
+    fixture.run_ok(&["create-while-syncing 2000"])?;
+    fixture.pass()
+}
+
+#[test]
 fn synced_bytes_survive_and_others_vanish() -> anyhow::Result<()> {
     let fixture = Fixture::new("shim-bytes")?;
     fixture.run_ok(&[
