@@ -28,28 +28,6 @@ fn a_follower_may_die_at_every_step_of_a_transfer() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_leader_may_die_at_every_step_of_a_transfer() -> anyhow::Result<()> {
-    scenario::run_concurrently("catch-up-leader-dies", async |dir| {
-        let mut absence = Absence::long(dir).await?;
-        for point in ["opened=1", "chunk_sent=3", "sent=1", "acknowledged=1"] {
-            absence.restart_others(|node| node.set_env("HUB_DIE_AT", &format!("snapshot_{point}"))).await?;
-            // The follower runs on, with what each leader has left.
-            if !absence.follower().is_running()? {
-                absence.follower().launch(&[])?;
-            }
-            wait::until(point, TIMEOUT, async || {
-                let [first, second, _] = &mut absence.cluster.nodes[..] else { anyhow::bail!("three nodes") };
-                Ok((!first.is_running()? || !second.is_running()?).then_some(()))
-            })
-            .await?;
-        }
-
-        absence.restart_others(|node| node.set_env("HUB_DIE_AT", "")).await?;
-        absence.end(1).await
-    })
-}
-
-#[test]
 fn a_transfer_over_a_slow_link_shows_its_progress_and_outlasts_lost_connections() -> anyhow::Result<()> {
     scenario::run_concurrently("catch-up-slow", async |dir| {
         let mut absence = Absence::long(dir).await?;
@@ -180,5 +158,31 @@ mod extended {
             cluster.client.call(Method::PUT, &url, None, None).await?.success()?;
         }
         Ok(())
+    }
+
+    #[test]
+    fn a_leader_may_die_at_every_step_of_a_transfer() -> anyhow::Result<()> {
+        scenario::run_concurrently("catch-up-leader-dies", async |dir| {
+            let mut absence = Absence::long(dir).await?;
+            for point in ["opened=1", "chunk_sent=3", "sent=1", "acknowledged=1"] {
+                absence
+                    .restart_others(|node| node.set_env("HUB_DIE_AT", &format!("snapshot_{point}")))
+                    .await?;
+                // The follower runs on, with what each leader has left.
+                if !absence.follower().is_running()? {
+                    absence.follower().launch(&[])?;
+                }
+                wait::until(point, TIMEOUT, async || {
+                    let [first, second, _] = &mut absence.cluster.nodes[..] else {
+                        anyhow::bail!("three nodes")
+                    };
+                    Ok((!first.is_running()? || !second.is_running()?).then_some(()))
+                })
+                .await?;
+            }
+
+            absence.restart_others(|node| node.set_env("HUB_DIE_AT", "")).await?;
+            absence.end(1).await
+        })
     }
 }

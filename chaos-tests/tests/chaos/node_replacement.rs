@@ -100,17 +100,6 @@ async fn start_empty(cluster: &mut Cluster, index: usize, gracefully: bool) -> a
     .await
 }
 
-/// The first node founded the cluster, so it was never told which node to join.
-#[test]
-fn the_first_node_may_start_empty_again_and_again() -> anyhow::Result<()> {
-    nothing_is_lost("again", MAX_WRITE_STALL, async |cluster| {
-        for _ in 0..sizes::current().in_a_row {
-            start_empty(cluster, 0, false).await?;
-        }
-        Ok(())
-    })
-}
-
 /// `--rejoin` may still be in a unit file: a node whose data is intact keeps it.
 #[test]
 fn a_rolling_restart_that_follows_readyz_loses_nothing() -> anyhow::Result<()> {
@@ -220,4 +209,19 @@ fn a_founder_that_others_expect_steps_back() -> anyhow::Result<()> {
         })
         .await
     })
+}
+
+mod extended {
+    use super::*;
+
+    /// The first node founded the cluster, so it was never told which node to join.
+    #[test]
+    fn the_first_node_may_start_empty_again_and_again() -> anyhow::Result<()> {
+        nothing_is_lost("again", MAX_WRITE_STALL, async |cluster| {
+            for _ in 0..sizes::current().in_a_row {
+                start_empty(cluster, 0, false).await?;
+            }
+            Ok(())
+        })
+    }
 }

@@ -106,23 +106,6 @@ fn ends_in_recent(log: &Path) -> anyhow::Result<bool> {
     Ok(fs::metadata(log.join("r-00_000_000_000_000_000_000.wal"))?.len() == begin)
 }
 
-#[test]
-fn every_accepted_message_survives_at_low_load() -> anyhow::Result<()> {
-    scenario::run_concurrently("power-cut-low-load", async |dir| {
-        let mut cluster = Cluster::start(dir, 3, &[]).await?;
-        let receiver = receiver(&cluster, Duration::ZERO).await?;
-        let ledger = Arc::new(Ledger::default());
-        let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 1, &ledger);
-        // One sync in sixty goes to the log itself: then `recent` holds nothing that the log lacks.
-        let mut more = 0..4;
-        while cut_at_low_load(&mut cluster, &ledger, Unsynced::Lost).await? < 2 {
-            more.next().context("the newest entries of a majority were never in `recent` alone")?;
-        }
-        cut_at_low_load(&mut cluster, &ledger, Unsynced::Torn { seed: 20_261_222 }).await?;
-        finish_and_verify(&cluster, load, &ledger, &receiver).await
-    })
-}
-
 /// Shows that the tests above can fail: if disks ignore syncs, the loss is found.
 #[test]
 fn without_syncs_the_loss_is_found() -> anyhow::Result<()> {
@@ -146,6 +129,23 @@ mod extended {
     fn every_accepted_message_survives_torn_writes() -> anyhow::Result<()> {
         scenario::run_concurrently("power-cut-torn", async |dir| {
             loses_nothing(dir, Unsynced::Torn { seed: 20_261_123 }).await
+        })
+    }
+
+    #[test]
+    fn every_accepted_message_survives_at_low_load() -> anyhow::Result<()> {
+        scenario::run_concurrently("power-cut-low-load", async |dir| {
+            let mut cluster = Cluster::start(dir, 3, &[]).await?;
+            let receiver = receiver(&cluster, Duration::ZERO).await?;
+            let ledger = Arc::new(Ledger::default());
+            let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 1, &ledger);
+            // One sync in sixty goes to the log itself: then `recent` holds nothing that the log lacks.
+            let mut more = 0..4;
+            while cut_at_low_load(&mut cluster, &ledger, Unsynced::Lost).await? < 2 {
+                more.next().context("the newest entries of a majority were never in `recent` alone")?;
+            }
+            cut_at_low_load(&mut cluster, &ledger, Unsynced::Torn { seed: 20_261_222 }).await?;
+            finish_and_verify(&cluster, load, &ledger, &receiver).await
         })
     }
 }

@@ -119,21 +119,6 @@ fn a_leader_that_hangs_is_replaced_only_after_a_timeout() -> anyhow::Result<()> 
 }
 
 #[test]
-fn an_aged_cluster_is_measured_through_all_events_without_loss() -> anyhow::Result<()> {
-    let (exit, report) = report(&["aged", "--size", "2MB", "--rate", "20", "--absence", "1s"])?;
-    assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
-    assert!(report["database_bytes"].as_u64() >= Some(2_000_000), "{report}");
-
-    for (index, name) in ["restart", "absence", "replacement", "backup"].into_iter().enumerate() {
-        let event = &report["events"][index];
-        assert_eq!(event["event"], name);
-        assert!(event["slowest_response_ms"].as_f64() > Some(0.0), "no load: {report}");
-        assert!(event["leader_disk"]["peak_bytes"].as_u64() > Some(2_000_000), "{report}");
-    }
-    Ok(())
-}
-
-#[test]
 fn only_a_debug_build_warns_that_it_is_slow() -> anyhow::Result<()> {
     let output = Command::new(env!("CARGO_BIN_EXE_message-hub"))
         .args("bench messages --nodes 1 --clients 1 --duration 1s --warm-up 0s".split(' '))
@@ -144,4 +129,23 @@ fn only_a_debug_build_warns_that_it_is_slow() -> anyhow::Result<()> {
     assert!(output.status.success(), "{stderr}");
     assert_eq!(stderr.contains("warning: this is a debug build"), cfg!(debug_assertions), "{stderr}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn an_aged_cluster_is_measured_through_all_events_without_loss() -> anyhow::Result<()> {
+        let (exit, report) = report(&["aged", "--size", "2MB", "--rate", "20", "--absence", "1s"])?;
+        assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
+        assert!(report["database_bytes"].as_u64() >= Some(2_000_000), "{report}");
+
+        for (index, name) in ["restart", "absence", "replacement", "backup"].into_iter().enumerate() {
+            let event = &report["events"][index];
+            assert_eq!(event["event"], name);
+            assert!(event["slowest_response_ms"].as_f64() > Some(0.0), "no load: {report}");
+            assert!(event["leader_disk"]["peak_bytes"].as_u64() > Some(2_000_000), "{report}");
+        }
+        Ok(())
+    }
 }

@@ -23,55 +23,6 @@ const BEFORE_MIDNIGHT: [i64; 4] = [20 * SECOND, 45 * SECOND, 90 * SECOND, 180 * 
 /// Time limit for work that depends on the date. Some of it runs only once a minute.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(240);
 
-#[test]
-fn days_pass() -> anyhow::Result<()> {
-    scenario::run_concurrently("days", async |folder| {
-        let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
-        let midnight = shortly_before_midnight(&mut harness).await?;
-        let first = send_with_key(&harness).await?;
-        let nobodys = harness.batch("nobody", 1, "?allow_unregistered=true").await?;
-        harness.start_load()?;
-        wait::until("midnight", RECOVERY_TIMEOUT, async || {
-            Ok((now(&harness).await? > midnight).then_some(()))
-        })
-        .await?;
-        harness.wait_for_accepted(200).await?;
-        harness.stop_load().await;
-        anyhow::ensure!(send_with_key(&harness).await? == first, "the key was forgotten at midnight");
-        let balance = delivered(&harness.ledger, &harness.receiver).await?;
-        anyhow::ensure!(balance.violated.is_empty(), "arrived although cancelled: {:?}", balance.violated);
-        for day in [midnight - DAY, midnight] {
-            let count =
-                query_number(&harness, &format!("SELECT count(*) FROM {}", partition(&harness, day).await?))
-                    .await?;
-            anyhow::ensure!(count > 0, "nothing was accepted on the day of {day}");
-        }
-
-        jump_to(&mut harness, midnight + 26 * HOUR).await?;
-        harness.works().await?;
-        anyhow::ensure!(send_with_key(&harness).await? != first, "the key is still known after 26 hours");
-        wait_for_partition(&harness, midnight + 8 * DAY, true).await?;
-
-        jump_to(&mut harness, midnight + 9 * DAY).await?;
-        harness.works().await?;
-        wait_for_partition(&harness, midnight, false).await?;
-        // A dead letter is kept for 30 days, and so is the partition of its day.
-        let nobodys = nobodys.first().context("one message")?;
-        let status = format!("SELECT status FROM messages WHERE id = '{nobodys}'");
-        let status = harness.servers.postgres.sql(&status).await?;
-        anyhow::ensure!(status == "dead_letter", "the message that nobody took is {status:?}");
-        let left = format!("SELECT count(*) FROM {}", partition(&harness, midnight - DAY).await?);
-        anyhow::ensure!(
-            query_number(&harness, &left).await? == 1,
-            "the dead letter is not all that is left of its day"
-        );
-        let old = "SELECT count(*) FROM idempotency WHERE stored_at < hub_now() - interval '25 hours'";
-        anyhow::ensure!(query_number(&harness, old).await? == 0, "old keys are left");
-        harness.works().await?;
-        harness.assert_hubs_healthy()
-    })
-}
-
 /// Sends the same message with the same key. Returns its id.
 async fn send_with_key(harness: &Harness) -> anyhow::Result<String> {
     let body = json!({
@@ -135,4 +86,63 @@ async fn shortly_before_midnight(harness: &mut Harness) -> anyhow::Result<i64> {
         }
     }
     anyhow::bail!("the hubs do not start within {BEFORE_MIDNIGHT:?}")
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn days_pass() -> anyhow::Result<()> {
+        scenario::run_concurrently("days", async |folder| {
+            let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
+            let midnight = shortly_before_midnight(&mut harness).await?;
+            let first = send_with_key(&harness).await?;
+            let nobodys = harness.batch("nobody", 1, "?allow_unregistered=true").await?;
+            harness.start_load()?;
+            wait::until("midnight", RECOVERY_TIMEOUT, async || {
+                Ok((now(&harness).await? > midnight).then_some(()))
+            })
+            .await?;
+            harness.wait_for_accepted(200).await?;
+            harness.stop_load().await;
+            anyhow::ensure!(send_with_key(&harness).await? == first, "the key was forgotten at midnight");
+            let balance = delivered(&harness.ledger, &harness.receiver).await?;
+            anyhow::ensure!(
+                balance.violated.is_empty(),
+                "arrived although cancelled: {:?}",
+                balance.violated
+            );
+            for day in [midnight - DAY, midnight] {
+                let count = query_number(
+                    &harness,
+                    &format!("SELECT count(*) FROM {}", partition(&harness, day).await?),
+                )
+                .await?;
+                anyhow::ensure!(count > 0, "nothing was accepted on the day of {day}");
+            }
+
+            jump_to(&mut harness, midnight + 26 * HOUR).await?;
+            harness.works().await?;
+            anyhow::ensure!(send_with_key(&harness).await? != first, "the key is still known after 26 hours");
+            wait_for_partition(&harness, midnight + 8 * DAY, true).await?;
+
+            jump_to(&mut harness, midnight + 9 * DAY).await?;
+            harness.works().await?;
+            wait_for_partition(&harness, midnight, false).await?;
+            // A dead letter is kept for 30 days, and so is the partition of its day.
+            let nobodys = nobodys.first().context("one message")?;
+            let status = format!("SELECT status FROM messages WHERE id = '{nobodys}'");
+            let status = harness.servers.postgres.sql(&status).await?;
+            anyhow::ensure!(status == "dead_letter", "the message that nobody took is {status:?}");
+            let left = format!("SELECT count(*) FROM {}", partition(&harness, midnight - DAY).await?);
+            anyhow::ensure!(
+                query_number(&harness, &left).await? == 1,
+                "the dead letter is not all that is left of its day"
+            );
+            let old = "SELECT count(*) FROM idempotency WHERE stored_at < hub_now() - interval '25 hours'";
+            anyhow::ensure!(query_number(&harness, old).await? == 0, "old keys are left");
+            harness.works().await?;
+            harness.assert_hubs_healthy()
+        })
+    }
 }

@@ -60,18 +60,6 @@ fn every_promise_is_kept_on_all_three_servers() -> anyhow::Result<()> {
     })
 }
 
-#[test]
-fn one_hub_of_three_goes_on_alone() -> anyhow::Result<()> {
-    scenario::run_concurrently("no-quorum", async |folder| {
-        let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
-        harness.start_load()?;
-        for round in 0..sizes::current().rounds {
-            hubs::majority_killed(&mut harness, round).await?;
-        }
-        harness.finish().await
-    })
-}
-
 mod extended {
     use super::*;
 
@@ -86,6 +74,18 @@ mod extended {
                 postgres::paused(&mut harness).await?;
                 postgres::killed(&mut harness).await?;
                 postgres::read_only(&mut harness).await?;
+            }
+            harness.finish().await
+        })
+    }
+
+    #[test]
+    fn one_hub_of_three_goes_on_alone() -> anyhow::Result<()> {
+        scenario::run_concurrently("no-quorum", async |folder| {
+            let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
+            harness.start_load()?;
+            for round in 0..sizes::current().rounds {
+                hubs::majority_killed(&mut harness, round).await?;
             }
             harness.finish().await
         })

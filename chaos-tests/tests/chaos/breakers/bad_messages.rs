@@ -18,13 +18,6 @@ fn bad_messages_do_not_stop_their_service() -> anyhow::Result<()> {
     scenario::run_concurrently("bad-messages", async |dir| Box::pin(bad_messages(dir, Store::Embedded)).await)
 }
 
-#[test]
-fn bad_messages_do_not_stop_their_service_with_a_broker() -> anyhow::Result<()> {
-    scenario::run_concurrently("bad-messages-rabbitmq", async |dir| {
-        Box::pin(bad_messages(dir, Store::PostgresAndRabbitMq)).await
-    })
-}
-
 async fn bad_messages(dir: &TestDir, store: Store) -> anyhow::Result<()> {
     let harness = Harness::start_stable(dir, store).await?;
     futures::try_join!(one_alone(&harness), many_among_good_ones(&harness), many_alone(&harness))?;
@@ -128,4 +121,15 @@ async fn many_alone(harness: &Harness) -> anyhow::Result<()> {
     .await?;
     anyhow::ensure!(events.since(0, "probe_failed") == 0, "a probe has failed: {events:?}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn bad_messages_do_not_stop_their_service_with_a_broker() -> anyhow::Result<()> {
+        scenario::run_concurrently("bad-messages-rabbitmq", async |dir| {
+            Box::pin(bad_messages(dir, Store::PostgresAndRabbitMq)).await
+        })
+    }
 }

@@ -47,59 +47,6 @@ async fn wait_until_sagas_end(api: &Api) -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_pause_and_a_frozen_leader_that_outlast_the_history_repeat_no_step_of_a_saga() -> anyhow::Result<()> {
-    scenario::run_concurrently("history-sagas", async |dir| {
-        let mut cluster = Cluster::start(dir, 3, &["messages.retention_bytes=16MiB"]).await?;
-        let receiver = receiver(&cluster, Duration::ZERO).await?;
-        let api = Api::at(&cluster, 0)?;
-
-        // Open messages keep the store above its limit.
-        api.register_pull("puller").await?;
-        api.register_pull("idle").await?;
-        for number in 0..20 {
-            send_megabyte(&cluster, 0, "idle", &number.to_string()).await?;
-        }
-
-        // One leader freezes just before it sends a step, and the next one finishes the saga.
-        cluster.nodes[2].set_env("HUB_FREEZE_AT", "saga_moved");
-        cluster.kill(2).await?;
-        cluster.restart(2).await?;
-        cluster.ready().await?;
-        cluster.move_control_leader(2).await?;
-        send(&api, "/sagas", "frozen", &saga(TARGETS[0], "")).await?;
-        cluster.nodes[2].wait_frozen().await?;
-        wait_until_sagas_end(&api).await?;
-        let (step, attempts) = receiver.arrivals().into_iter().next().context("the step")?;
-
-        // The step of another saga finishes while sagas are paused.
-        send(&api, "/sagas", "paused", &saga("puller", "")).await?;
-        let paused_step = wait::until("the step is sent", DELIVERY_TIMEOUT, async || {
-            Ok(api.receive("puller", 60).await?.pop())
-        })
-        .await?;
-        let paused_step = message_path(&paused_step)?;
-        api.post("/transactions/pause", &json!({})).await?;
-        api.post(&format!("{paused_step}/ack"), &json!({})).await?;
-
-        let plain = message(TARGETS[0], "");
-        let later = send(&api, "/messages", "later", &plain).await?;
-        wait_until_deleted(&api, &later).await?;
-        wait_until_deleted(&api, &step).await?;
-        ensure!(api.get(&paused_step).await?["status"] == "delivered");
-        ensure!(send(&api, "/messages", "later", &plain).await? == later, "the key went with its message");
-
-        cluster.nodes[2].thaw()?;
-        cluster.ready().await?;
-        cluster.move_control_leader(0).await?;
-        api.post("/transactions/resume", &json!({})).await?;
-        wait_until_sagas_end(&api).await?;
-        wait_until_deleted(&api, &step).await?;
-        ensure!(receiver.arrived(&step) == attempts.len(), "the step was sent again");
-        Ok(())
-    })
-}
-
-#[test]
 fn the_limit_spares_the_publications_of_a_running_backfill() -> anyhow::Result<()> {
     const COUNT: usize = 10;
 
@@ -218,6 +165,62 @@ mod extended {
                     node.number()
                 );
             }
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn a_pause_and_a_frozen_leader_that_outlast_the_history_repeat_no_step_of_a_saga() -> anyhow::Result<()> {
+        scenario::run_concurrently("history-sagas", async |dir| {
+            let mut cluster = Cluster::start(dir, 3, &["messages.retention_bytes=16MiB"]).await?;
+            let receiver = receiver(&cluster, Duration::ZERO).await?;
+            let api = Api::at(&cluster, 0)?;
+
+            // Open messages keep the store above its limit.
+            api.register_pull("puller").await?;
+            api.register_pull("idle").await?;
+            for number in 0..20 {
+                send_megabyte(&cluster, 0, "idle", &number.to_string()).await?;
+            }
+
+            // One leader freezes just before it sends a step, and the next one finishes the saga.
+            cluster.nodes[2].set_env("HUB_FREEZE_AT", "saga_moved");
+            cluster.kill(2).await?;
+            cluster.restart(2).await?;
+            cluster.ready().await?;
+            cluster.move_control_leader(2).await?;
+            send(&api, "/sagas", "frozen", &saga(TARGETS[0], "")).await?;
+            cluster.nodes[2].wait_frozen().await?;
+            wait_until_sagas_end(&api).await?;
+            let (step, attempts) = receiver.arrivals().into_iter().next().context("the step")?;
+
+            // The step of another saga finishes while sagas are paused.
+            send(&api, "/sagas", "paused", &saga("puller", "")).await?;
+            let paused_step = wait::until("the step is sent", DELIVERY_TIMEOUT, async || {
+                Ok(api.receive("puller", 60).await?.pop())
+            })
+            .await?;
+            let paused_step = message_path(&paused_step)?;
+            api.post("/transactions/pause", &json!({})).await?;
+            api.post(&format!("{paused_step}/ack"), &json!({})).await?;
+
+            let plain = message(TARGETS[0], "");
+            let later = send(&api, "/messages", "later", &plain).await?;
+            wait_until_deleted(&api, &later).await?;
+            wait_until_deleted(&api, &step).await?;
+            ensure!(api.get(&paused_step).await?["status"] == "delivered");
+            ensure!(
+                send(&api, "/messages", "later", &plain).await? == later,
+                "the key went with its message"
+            );
+
+            cluster.nodes[2].thaw()?;
+            cluster.ready().await?;
+            cluster.move_control_leader(0).await?;
+            api.post("/transactions/resume", &json!({})).await?;
+            wait_until_sagas_end(&api).await?;
+            wait_until_deleted(&api, &step).await?;
+            ensure!(receiver.arrived(&step) == attempts.len(), "the step was sent again");
             Ok(())
         })
     }

@@ -18,14 +18,6 @@ fn a_lease_survives_all_nodes_and_the_repeat_of_its_caller_gets_the_reply() -> a
 }
 
 #[test]
-fn a_lease_and_its_reply_survive_all_nodes_on_all_three_servers() -> anyhow::Result<()> {
-    scenario::run_concurrently("lease-servers", async |dir| {
-        let backends = Backends::find(ServerSet::Everything).await?;
-        long_job(Cluster::start_with(dir, 3, &[], &backends.environment()).await?).await
-    })
-}
-
-#[test]
 fn a_lease_survives_the_freeze_of_a_lone_node() -> anyhow::Result<()> {
     scenario::run_concurrently("lease-freeze", async |dir| {
         frozen_job(Cluster::start(dir, 1, &[]).await?).await
@@ -97,4 +89,16 @@ async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {
     let (repeat, _) = tokio::try_join!(api.post("/messages?wait=60", &request), ack)?;
     anyhow::ensure!(repeat.body["id"] == job["id"] && repeat.body["reply"]["body"] == "done", "{repeat:?}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_lease_and_its_reply_survive_all_nodes_on_all_three_servers() -> anyhow::Result<()> {
+        scenario::run_concurrently("lease-servers", async |dir| {
+            let backends = Backends::find(ServerSet::Everything).await?;
+            long_job(Cluster::start_with(dir, 3, &[], &backends.environment()).await?).await
+        })
+    }
 }

@@ -22,14 +22,6 @@ fn a_strict_subscriber_gets_each_key_whole_and_in_order_while_people_repair_thin
     scenario::run_concurrently("strict", async |dir| run(Cluster::start(dir, 1, SETTINGS).await?).await)
 }
 
-#[test]
-fn a_strict_subscriber_gets_each_key_whole_and_in_order_on_all_three_servers() -> anyhow::Result<()> {
-    scenario::run_concurrently("strict-servers", async |dir| {
-        let backends = Backends::find(ServerSet::Everything).await?;
-        run(Cluster::start_with(dir, 1, SETTINGS, &backends.environment()).await?).await
-    })
-}
-
 async fn run(mut cluster: Cluster) -> anyhow::Result<()> {
     let mut world = Scenario { api: Api::new(&cluster)?, keys: Default::default(), seen: BTreeSet::new() };
     let delivery = json!({ "mode": "pull", "ordering": "strict" });
@@ -307,5 +299,17 @@ impl Scenario {
         let backlog = self.api.get("/services/ledger/backlog").await?;
         ensure!(backlog["depth"] == 0 && backlog["bytes"] == 0 && backlog["dead_letters"] == 0, "{backlog}");
         Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_strict_subscriber_gets_each_key_whole_and_in_order_on_all_three_servers() -> anyhow::Result<()> {
+        scenario::run_concurrently("strict-servers", async |dir| {
+            let backends = Backends::find(ServerSet::Everything).await?;
+            run(Cluster::start_with(dir, 1, SETTINGS, &backends.environment()).await?).await
+        })
     }
 }
