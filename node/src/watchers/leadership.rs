@@ -10,7 +10,9 @@ use hub_core::id::NodeId;
 use hub_core::membership::fitness::{Impairment, Successors};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::port::{Clock, Readiness};
-use hub_node_workers::control_port::{GroupHandle, GroupHandles, StoreChecks, transfer_leadership};
+use hub_node_workers::control_port::{
+    GroupHandle, GroupHandles, StoreChecks, is_draining, transfer_leadership,
+};
 use hub_node_workers::lifecycle::{OnCancel, OnError, Stage, TaskKind, Tasks};
 use hub_raft::{Peers, Transport};
 use tokio::sync::watch;
@@ -91,6 +93,6 @@ impl LeadershipWatcher {
     }
 
     fn is_draining(&self, node: NodeId) -> bool {
-        self.state.borrow().members.get(&node).is_some_and(|member| member.draining)
+        is_draining(&self.state.borrow(), node)
     }
 }

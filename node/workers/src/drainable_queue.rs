@@ -13,6 +13,8 @@ use hub_core::port::{Claimed, DeliveryQueue, FreeSlots, QueueSignal, StoreError}
 use hub_core::time::Timestamp;
 use tokio::sync::watch;
 
+use crate::control_port::is_draining;
+
 /// A queue that pauses while the node drains.
 pub struct DrainableQueue {
     inner: Arc<dyn DeliveryQueue>,
@@ -56,8 +58,7 @@ impl DeliveryQueue for DrainableQueue {
     async fn next(&self) -> QueueSignal {
         let mut state = self.state.clone();
         loop {
-            let drains =
-                state.borrow_and_update().members.get(&self.node).is_some_and(|member| member.draining);
+            let drains = is_draining(&state.borrow_and_update(), self.node);
             if let Some(signal) = self.on_drain_change(drains) {
                 return signal;
             }
@@ -187,5 +188,8 @@ mod tests {
         drain(false);
         tell.send(QueueSignal::Started).unwrap();
         assert_eq!(next(&queue).await, QueueSignal::Started, "the queue itself decides when it starts again");
+
+        state.send_replace(State { last_node: NodeId(1), ..State::default() });
+        assert_eq!(next(&queue).await, QueueSignal::Stopped, "a removed node stops, too");
     }
 }

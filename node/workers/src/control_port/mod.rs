@@ -1,5 +1,6 @@
 //! Answers operators' questions about the cluster from the node's groups.
 
+mod drain;
 mod handles;
 mod port;
 mod quorum;
@@ -8,6 +9,7 @@ mod readiness;
 mod transfer;
 mod watcher;
 
+pub use drain::is_draining;
 pub use handles::{GroupHandle, GroupHandles};
 pub use port::{ControlPort, ControlPortParts, Peers, StoreChecks};
 pub use quorum::{check_removal, check_stop};

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::handles::{GroupHandle, GroupHandles};
 use super::readiness::{GroupFacts, ReadinessFacts, readiness};
 use super::transfer::leads;
-use super::{check_removal, check_stop};
+use super::{check_removal, check_stop, is_draining};
 use crate::clock::HubClock;
 
 /// How often a drain checks whether the node still leads.
@@ -150,8 +150,13 @@ impl ControlPort {
         if self.stopping.load(Ordering::Acquire) {
             return Some("the node is stopping");
         }
-        let draining = state.members.get(&self.parts.node).is_some_and(|member| member.draining);
-        draining.then_some("an operator is draining the node; `message-hub cluster undrain` ends it")
+
+        let reason = if state.members.contains_key(&self.parts.node) {
+            "an operator is draining the node; `message-hub cluster undrain` ends it"
+        } else {
+            "the node was removed from the cluster"
+        };
+        is_draining(state, self.parts.node).then_some(reason)
     }
 
     /// The cluster with these other nodes as the live ones.

@@ -209,6 +209,7 @@ async fn fixture_over(
     let mut state = State::default();
     for id in voters {
         state.members.insert(NodeId(*id), member(*id));
+        state.last_node = state.last_node.max(NodeId(*id));
     }
     let (state, view) = watch::channel(state);
     let store = store(state.clone());
@@ -354,6 +355,16 @@ async fn a_drained_node_leads_nothing_and_is_not_ready_until_the_end_of_the_drai
     fixture.port.undrain(NodeId(1), soon()).await.unwrap();
     assert!(fixture.port.readiness().is_ready());
     assert_eq!(fixture.port.drain(NodeId(9), soon()).await, Err(ClusterError::NoNode));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_node_stays_unready_after_its_removal() {
+    let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
+    fixture.port.drain(NodeId(1), soon()).await.unwrap();
+    fixture.port.remove(NodeId(1), soon()).await.unwrap();
+
+    assert!(fixture.control.status().voters.contains(&NodeId(1)), "it has not left the groups yet");
+    assert!(!fixture.port.readiness().is_ready());
 }
 
 #[tokio::test(start_paused = true)]
