@@ -351,7 +351,7 @@ def test_a_hub_that_is_down_uses_up_no_delivery_limit(broker, start, strict_queu
 
 def test_messages_that_the_queue_drops_at_its_consumer_timeout_still_reach_the_hub(broker, start, tmp_path):
     dropped = broker.queue()
-    limits = {"x-delivery-limit": 0, "x-consumer-timeout": 3_000}
+    limits = {"x-delivery-limit": 0, "x-consumer-timeout": 10_000}
     queue = broker.queue("quorum", limits | {"x-dead-letter-exchange": broker.exchange(dropped)})
     broker.publish(queue, *map(str, range(15)), headers={"key": "a"})
 
