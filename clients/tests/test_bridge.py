@@ -349,6 +349,24 @@ def test_a_hub_that_is_down_uses_up_no_delivery_limit(broker, start, strict_queu
                 assert receive_contents(target, 3) == [1, 2, 3]
 
 
+def test_a_stopping_bridge_forwards_the_messages_that_it_holds(broker, start, strict_queue, tmp_path):
+    with node(tmp_path) as hub:
+        target = pull_service(hub)
+        with start(hub.env, to_hub(strict_queue, target, **KEYED)) as bridge:
+            until(bridge.is_ready)
+            hub.send_signal(signal.SIGSTOP)
+            for body in "123":
+                broker.publish(strict_queue, body, headers={"key": "a"})
+                until(lambda: broker.state(strict_queue).message_count == 0)
+            assert bridge.count("forwarded") == 0
+
+            bridge.terminate()
+            hub.send_signal(signal.SIGCONT)
+            assert bridge.wait(60) == 0
+
+        assert receive_contents(target, 3) == [1, 2, 3]
+
+
 def test_messages_that_the_queue_drops_at_its_consumer_timeout_still_reach_the_hub(broker, start, tmp_path):
     dropped = broker.queue()
     limits = {"x-delivery-limit": 0, "x-consumer-timeout": 10_000}
@@ -362,8 +380,10 @@ def test_messages_that_the_queue_drops_at_its_consumer_timeout_still_reach_the_h
             bridge.expect("HUB-1206")
             broker.publish(queue, *map(str, range(15, 20)), headers={"key": "a"})
             broker.take(dropped, 5)
+            # These are in the queue when the route returns to its full prefetch.
+            broker.publish(queue, *map(str, range(20, 25)), headers={"key": "a"})
 
-            assert receive_contents(target, 20) == list(range(20))
+            assert receive_contents(target, 25) == list(range(25))
 
 
 def test_a_route_goes_on_when_its_queue_is_recreated_while_messages_wait(broker, start, queue, tmp_path):

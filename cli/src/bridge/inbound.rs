@@ -3,10 +3,12 @@
 //!
 //! A quorum queue drops a message that was requeued too often. So the route consumes only once the hub responds, and holds its
 //! messages for as long as the hub or the error queue does not take them. It forwards them even if the channel closes meanwhile,
-//! because the queue may have dropped them then.
+//! because the queue may have dropped them then. Before the route itself closes a healthy channel, it cancels its consumer and
+//! forwards what has arrived.
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use hub_core::error::code;
 use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, Session};
 use message_hub_client::{Call, Error, MessageInput, Problem, source};
@@ -46,13 +48,24 @@ struct Pending {
 
 impl Inbound<'_> {
     pub(super) async fn run(&self) -> Result<(), Failure> {
+        let stop = &self.supervisor.bridge.stop;
         let mut prefetch = PREFETCH;
 
         let work = async |session: &Session| {
             self.prepare(session).await?;
+            if stop.is_cancelled() {
+                return Err(RouteError::Stopped);
+            }
+
             let consumer = session.consume(&self.route.queue, prefetch).await?;
             let started = source::instant();
-            let result = self.consume(session, consumer, prefetch).await;
+
+            // Not between two batches: the queue requeues deliveries that are in flight at the cancel, and each ack starts new ones.
+            let cancel = consumer.cancel();
+            let result = tokio::select! {
+                result = self.consume(session, consumer, prefetch) => result,
+                Err(error) = stop.cancelled().then(|()| cancel) => Err(error.into()),
+            };
 
             if prefetch == 1 && matches!(&result, Err(RouteError::Broker(error)) if error.is_unreadable()) {
                 return Err(RouteError::Unreadable);
@@ -126,16 +139,17 @@ impl Inbound<'_> {
     ) -> Result<(), RouteError> {
         loop {
             self.supervisor.record_success();
-            let next = timeout(IDLE_PROBE_INTERVAL, consumer.next_batch(BATCH_SIZE));
-            let Ok(batch) =
-                self.supervisor.bridge.stop.run_until_cancelled(next).await.ok_or(RouteError::Stopped)?
-            else {
+            let Ok(batch) = timeout(IDLE_PROBE_INTERVAL, consumer.next_batch(BATCH_SIZE)).await else {
                 // Unlike a dry run, this counts under no rate limit and no access rule.
                 self.probe(BATCH_PATH, &json!({"messages": []})).await?;
                 continue;
             };
 
-            let batch = batch?.ok_or(RouteError::Closed)?;
+            let batch = match batch? {
+                Some(batch) => batch,
+                None if self.supervisor.bridge.stop.is_cancelled() => return Err(RouteError::Stopped),
+                None => return Err(RouteError::Closed),
+            };
             if batch.iter().any(Delivery::is_from_stream) {
                 return Err(RouteError::Stream);
             }
@@ -146,10 +160,15 @@ impl Inbound<'_> {
                 return Err(RouteError::OtherConsumer);
             }
 
-            let has_new = !batch.iter().all(Delivery::is_redelivered);
+            // Cancels before the ack, which would bring another message.
+            let is_last = prefetch < PREFETCH && !batch.iter().all(Delivery::is_redelivered);
+            if is_last {
+                consumer.cancel().await?;
+            }
+
             let pending = self.convert(session, &consumer, batch).await?;
             self.forward(session, &consumer, pending).await?;
-            if has_new && prefetch < PREFETCH && consumer.is_open() {
+            if is_last && consumer.is_open() {
                 return Ok(());
             }
         }

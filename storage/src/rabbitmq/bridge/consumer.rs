@@ -4,7 +4,7 @@
 use futures::stream::{Fuse, TryReadyChunksError};
 use futures::{StreamExt as _, TryStreamExt as _};
 use lapin::Channel;
-use lapin::options::BasicAckOptions;
+use lapin::options::{BasicAckOptions, BasicCancelOptions};
 
 use super::session::find_queue;
 use super::{Delivery, ShortText};
@@ -27,7 +27,7 @@ impl Consumer {
         self.channel.status().connected()
     }
 
-    /// Waits for a message, and returns up to `max` that have arrived; `None` if the broker has ended the consumer. After the channel
+    /// Waits for a message, and returns up to `max` that have arrived; `None` once the consumer is cancelled. After the channel
     /// has closed, it returns all buffered messages before it fails.
     pub async fn next_batch(&mut self, max: usize) -> Result<Option<Vec<Delivery>>, Error> {
         let failed = Error::during("consume a queue");
@@ -47,6 +47,20 @@ impl Consumer {
             }
         };
         Ok(Some(batch.into_iter().map(Delivery).collect()))
+    }
+
+    /// Asks the broker to deliver no more, unless the channel has closed. What has arrived can still be read and acked. The future
+    /// does not borrow the consumer, so it can run beside `next_batch`.
+    pub fn cancel(&self) -> impl Future<Output = Result<(), Error>> + use<> {
+        let (channel, tag) = (self.channel.clone(), self.deliveries.get_ref().tag());
+
+        async move {
+            let cancel = channel.basic_cancel(tag, BasicCancelOptions::default());
+            match with_timeout("cancel a consumer", cancel).await {
+                Err(_) if !channel.status().connected() => Ok(()),
+                result => result,
+            }
+        }
     }
 
     /// How many consumers its queue has, including this one.
