@@ -171,7 +171,12 @@ def test_a_database_with_a_forgotten_transaction_and_lost_writes(tmp_path: Path)
         # The tables that the first node makes count as transactions.
         with cluster(tmp_path, [environment]) as nodes, watching(tmp_path / "watching", nodes) as watcher:
             fires(watcher, "MessageHubVacuumHeldBack")
+
+            command(nodes[0], "services", "register", "search", f"http://{nowhere()}")
             lose_markers(environment)
+            # The hub looks for its marker after a write or a failover, and the deletion is neither.
+            send = ("messages", "send", "--sender", "shop", "--target", "search")
+            command(nodes[0], *send, "--type", "made", "--content", "1")
             fires(watcher, "MessageHubDataLoss")
 
 
