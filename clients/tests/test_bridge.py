@@ -367,6 +367,19 @@ def test_a_stopping_bridge_forwards_the_messages_that_it_holds(broker, start, st
         assert receive_contents(target, 3) == [1, 2, 3]
 
 
+def test_a_stopping_bridge_retries_until_its_stop_times_out(broker, start, queue, tmp_path):
+    with node(tmp_path) as hub, start(hub.env, to_hub(queue, pull_service(hub))) as bridge:
+        until(bridge.is_ready)
+        kill(hub)
+        broker.publish(queue, "1")
+        bridge.expect("retrying: ")
+
+        bridge.stop()
+        bridge.expect("warning: the stop has timed out")
+
+    assert [body for _, _, body in broker.take(queue)] == [b"1"]
+
+
 def test_messages_that_the_queue_drops_at_its_consumer_timeout_still_reach_the_hub(broker, start, tmp_path):
     dropped = broker.queue()
     limits = {"x-delivery-limit": 0, "x-consumer-timeout": 10_000}
@@ -422,6 +435,7 @@ def test_a_standby_takes_over_and_does_not_double_what_the_hub_has_accepted(serv
             assert broker.state(queue).consumer_count == 1
 
             kill(first)
+            second.expect("takes over")
             until(lambda: second.count("forwarded") == 2)
             assert contents(target) == [2]
 

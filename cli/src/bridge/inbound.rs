@@ -100,6 +100,7 @@ impl Inbound<'_> {
             while !session.try_lock(lock_queue).await? {
                 self.supervisor.sleep(LOCK_INTERVAL).await?;
             }
+            output::note(&format!("{}: takes over from the other bridge", self.supervisor.monitor.name));
             self.wait_for_hub().await?;
         }
         while session.consumer_count(queue).await? > 0 {
@@ -141,8 +142,11 @@ impl Inbound<'_> {
             self.supervisor.record_success();
             let Ok(batch) = timeout(IDLE_PROBE_INTERVAL, consumer.next_batch(BATCH_SIZE)).await else {
                 // Unlike a dry run, this counts under no rate limit and no access rule.
-                self.probe(BATCH_PATH, &json!({"messages": []})).await?;
-                continue;
+                match self.probe(BATCH_PATH, &json!({"messages": []})).await {
+                    // Messages may have arrived during the probe.
+                    Ok(()) | Err(RouteError::Stopped) => continue,
+                    Err(error) => return Err(error),
+                }
             };
 
             let batch = match batch? {
@@ -230,7 +234,9 @@ impl Inbound<'_> {
                 {
                     max_size = size / 2
                 }
-                failure => self.supervisor.back_off(failure.unwrap_or(RouteError::Mismatch)).await?,
+                failure => {
+                    self.supervisor.back_off_despite_stop(failure.unwrap_or(RouteError::Mismatch)).await?
+                }
             }
         }
         Ok(())
@@ -305,7 +311,7 @@ impl Inbound<'_> {
             if !session.is_open() {
                 return Err(error);
             }
-            self.supervisor.back_off(error).await?;
+            self.supervisor.back_off_despite_stop(error).await?;
         }
 
         for (delivery, reason) in refused {

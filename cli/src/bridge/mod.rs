@@ -31,6 +31,9 @@ use crate::args::ClientArgs;
 use crate::daemon::{self, Health, OnRefusedToken, Probes, Reporter, STOP_TIMEOUT};
 use crate::{Failure, arg_parsers, definition, output};
 
+const STOP_TIMEOUT_WARNING: &str = "warning: the stop has timed out: any unacked messages will be delivered again, \
+                                    unless they have reached their queue's delivery limit";
+
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The routes, in YAML or JSON; - for standard input.
@@ -116,7 +119,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let bridging = Box::pin(async {
         tokio::select! {
             result = routing => drop(result?),
-            () = stop_timeout => output::note("the last messages are not acked, so they will be delivered again, unless they have reached their queue's delivery limit"),
+            () = stop_timeout => output::note(STOP_TIMEOUT_WARNING),
             never = reporter.run() => match never {},
         }
         reporter.report_stop().await;

@@ -117,6 +117,15 @@ impl Supervisor<'_> {
         self.sleep(backoff).await
     }
 
+    /// The same for a route that holds messages: at a stop, it goes on retrying until the stop times out.
+    pub(super) async fn back_off_despite_stop(&self, error: RouteError) -> Result<(), RouteError> {
+        match self.back_off(error).await {
+            Err(RouteError::Stopped) => sleep(DEFAULT_BACKOFF).await,
+            result => result?,
+        }
+        Ok(())
+    }
+
     pub(super) async fn sleep(&self, time: Duration) -> Result<(), RouteError> {
         self.bridge.stop.run_until_cancelled(sleep(time)).await.ok_or(RouteError::Stopped)
     }
