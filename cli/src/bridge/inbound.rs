@@ -3,7 +3,7 @@
 //!
 //! A quorum queue drops a message that was requeued too often. So the route consumes only once the hub responds, and holds its
 //! messages for as long as the hub or the error queue does not take them. It forwards them even if the channel closes meanwhile,
-//! because the queue may have dropped them then. Before the route itself closes a healthy channel, it cancels its consumer and
+//! because the queue may have dropped them then. Before the route stops or raises its prefetch, it cancels its consumer and
 //! forwards what has arrived.
 
 use std::time::Duration;
@@ -60,7 +60,8 @@ impl Inbound<'_> {
             let consumer = session.consume(&self.route.queue, prefetch).await?;
             let started = source::instant();
 
-            // Not between two batches: the queue requeues deliveries that are in flight at the cancel, and each ack starts new ones.
+            // A stop cancels at once, rather than after the current batch. Its ack would start new deliveries, and the queue
+            // requeues those that are in flight at the cancel.
             let cancel = consumer.cancel();
             let result = tokio::select! {
                 result = self.consume(session, consumer, prefetch) => result,
@@ -138,15 +139,18 @@ impl Inbound<'_> {
         mut consumer: Consumer,
         prefetch: u16,
     ) -> Result<(), RouteError> {
+        self.supervisor.record_success();
+
         loop {
-            self.supervisor.record_success();
             let Ok(batch) = timeout(IDLE_PROBE_INTERVAL, consumer.next_batch(BATCH_SIZE)).await else {
                 // Unlike a dry run, this counts under no rate limit and no access rule.
                 match self.probe(BATCH_PATH, &json!({"messages": []})).await {
+                    Ok(()) => self.supervisor.record_success(),
                     // Messages may have arrived during the probe.
-                    Ok(()) | Err(RouteError::Stopped) => continue,
+                    Err(RouteError::Stopped) => {}
                     Err(error) => return Err(error),
                 }
+                continue;
             };
 
             let batch = match batch? {
@@ -172,6 +176,7 @@ impl Inbound<'_> {
 
             let pending = self.convert(session, &consumer, batch).await?;
             self.forward(session, &consumer, pending).await?;
+            self.supervisor.record_success();
             if is_last && consumer.is_open() {
                 return Ok(());
             }
