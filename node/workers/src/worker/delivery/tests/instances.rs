@@ -126,15 +126,27 @@ async fn when_all_fail_the_breaker_opens_and_each_is_probed_in_turn() {
     // Attempts that were under way when the verdict turned end as well.
     let tried = || harness.attempts_at("i0") + harness.attempts_at("i1");
     assert!(tried() < 30, "{} attempts", tried());
+
+    let trial = async || {
+        let before = tried();
+        harness.pass_a_minute();
+        harness.queue.wait("a trial", |_| tried() > before).await;
+    };
+
+    // Chance has spread the failures. The instance with fewer goes first, until five have ejected it as well.
+    while harness.attempts_at("i0").min(harness.attempts_at("i1")) < 5 {
+        assert!(tried() < 30, "one instance gets no trials");
+        trial().await;
+    }
+
     is_well.store(true, Ordering::SeqCst);
     let mut trials = 0;
     while harness.is_held_back() {
         trials += 1;
         assert!(trials < 3, "the one that is back has had its turn by then");
-        let before = tried();
-        harness.pass_a_minute();
-        harness.queue.wait("a trial", |_| tried() > before).await;
+        trial().await;
     }
+
     harness.pass_a_minute();
     for id in sent {
         harness.wait_status(id, Status::Delivered).await;
