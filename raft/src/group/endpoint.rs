@@ -128,7 +128,7 @@ impl<M: StateMachine> Core<M> {
                 match ended {
                     Ok(outcome) => outcome_to_proto(outcome),
                     Err(_) if write_state.cancel() => {
-                        outcome_to_proto(Ok(ProposalOutcome::Rejected(ProposeError::NoLeader)))
+                        outcome_to_proto(Ok(ProposalOutcome::Rejected(self.timeout_error(&write_state))))
                     }
                     Err(_) => outcome_to_proto(Ok(ProposalOutcome::Indeterminate(
                         "no answer before the deadline".to_owned(),

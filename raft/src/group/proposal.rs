@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -16,7 +16,7 @@ use prometheus::IntGauge;
 use tokio::sync::oneshot;
 
 use super::batcher::MAX_ENTRY_SIZE;
-use super::core::Group;
+use super::core::{Core, Group};
 
 // The states of a `WriteState`.
 const WAITING: u8 = 0;
@@ -26,12 +26,16 @@ const CANCELLED: u8 = 3;
 
 /// Tracks whether a proposal may have been written. The caller and the batcher share it, so that a caller that gives up can tell.
 #[derive(Debug, Default)]
-pub(super) struct WriteState(AtomicU8);
+pub(super) struct WriteState {
+    state: AtomicU8,
+    /// Whether an attempt has found no leader that takes it.
+    was_requeued: AtomicBool,
+}
 
 impl WriteState {
     /// Marks the proposal as about to be written or forwarded. Returns `false` if the caller has given up: drop it then.
     pub(super) fn mark_sent(&self) -> bool {
-        match self.0.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire) {
+        match self.state.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => true,
             Err(state) => state != CANCELLED,
         }
@@ -39,26 +43,28 @@ impl WriteState {
 
     /// Records that this attempt certainly wrote nothing.
     pub(super) fn mark_unsent(&self) {
-        let _unless_moved_on = self.0.compare_exchange(SENT, WAITING, Ordering::AcqRel, Ordering::Acquire);
+        self.was_requeued.store(true, Ordering::Relaxed);
+        let _unless_moved_on =
+            self.state.compare_exchange(SENT, WAITING, Ordering::AcqRel, Ordering::Acquire);
     }
 
     /// Records that the proposal may have been written. Only a reply can settle it later.
     pub(super) fn mark_indeterminate(&self) {
         let _unless_moved_on =
-            self.0.compare_exchange(SENT, INDETERMINATE, Ordering::AcqRel, Ordering::Acquire);
+            self.state.compare_exchange(SENT, INDETERMINATE, Ordering::AcqRel, Ordering::Acquire);
     }
 
     pub(super) fn is_indeterminate(&self) -> bool {
-        self.0.load(Ordering::Acquire) == INDETERMINATE
+        self.state.load(Ordering::Acquire) == INDETERMINATE
     }
 
     pub(super) fn is_cancelled(&self) -> bool {
-        self.0.load(Ordering::Acquire) == CANCELLED
+        self.state.load(Ordering::Acquire) == CANCELLED
     }
 
     /// The caller gives up. Returns whether the proposal was certainly not written and never will be.
     pub(super) fn cancel(&self) -> bool {
-        self.0.swap(CANCELLED, Ordering::AcqRel) == WAITING
+        self.state.swap(CANCELLED, Ordering::AcqRel) == WAITING
     }
 }
 
@@ -208,6 +214,18 @@ fn decode_reply<R: Reply>(index: u64, bytes: &Bytes) -> Result<Committed<R>, Pro
     }
 }
 
+impl<M: StateMachine> Core<M> {
+    /// Why a proposal was not written before its deadline. If there is a leader, and it was never asked, the queue was too long.
+    pub(super) fn timeout_error(&self, write_state: &WriteState) -> ProposeError {
+        let has_leader = self.leadership.borrow().leader.is_some() && !self.leader_contact.is_quorum_lost();
+        if has_leader && !write_state.was_requeued.load(Ordering::Relaxed) {
+            ProposeError::Overloaded
+        } else {
+            ProposeError::NoLeader
+        }
+    }
+}
+
 #[async_trait]
 impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
     async fn propose(
@@ -247,7 +265,7 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
             Ok(Ok(ProposalOutcome::Indeterminate(reason))) => ProposeError::Unknown(reason),
             // Nobody answered: the group has ended, or the deadline has passed.
             Ok(Err(_)) if write_state.cancel() => ProposeError::Stopped,
-            Err(_) if write_state.cancel() => ProposeError::NoLeader,
+            Err(_) if write_state.cancel() => core.timeout_error(&write_state),
             Ok(Err(_)) => ProposeError::Unknown("this node is stopping".to_owned()),
             Err(_) => ProposeError::Unknown("no answer before the deadline".to_owned()),
         };
@@ -291,7 +309,10 @@ impl<M: StateMachine> Replicator<M::Command, M::Reply> for Group<M> {
             Ok(Ok(Ok((index, replies)))) => replies.iter().map(|bytes| decode_reply(index, bytes)).collect(),
             Ok(Ok(Err(error))) => Err(error),
             Ok(Err(_)) if write_state.cancel() => Err(ProposeError::Stopped),
-            Err(_) if write_state.cancel() => Err(ProposeError::LeadershipMoved),
+            Err(_) if write_state.cancel() => match core.leading() {
+                Some(leader) if leader.term == term => Err(core.timeout_error(&write_state)),
+                _ => Err(ProposeError::LeadershipMoved),
+            },
             _ => Err(ProposeError::Unknown("no answer before the deadline".to_owned())),
         }
     }

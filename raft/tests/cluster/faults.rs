@@ -170,6 +170,10 @@ async fn writes_wait_for_an_election_and_are_refused_at_once_when_there_can_be_n
     assert_eq!(last.toys.leadership().leader, Some(leader_id));
     assert!(!last.toys.has_lost_majority(), "the leader was heard a moment ago");
 
+    // The leader is still known, but unreachable. That is no overload.
+    let timed_out = last.toys.propose(set("never", "value"), deadline_in(Duration::from_millis(500))).await;
+    assert_ne!(timed_out, Err(ProposeError::Overloaded));
+
     // While one proposal waits, there is no room for another.
     let first = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));
     let second = last.toys.propose(set("never", "value"), deadline_in(TEST_TIMEOUT));

@@ -170,3 +170,22 @@ async fn a_command_that_nobody_reads_is_refused_and_one_in_the_log_skipped_or_fa
     let reason = panic.downcast_ref::<String>().cloned().unwrap_or_default();
     assert!(reason.contains("version 9") && reason.contains("2012"), "{reason}");
 }
+
+#[tokio::test]
+async fn a_proposal_that_times_out_in_the_queue_of_a_leader_is_refused_as_overloaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = single_node(&dir).await;
+    node.set("before", "value").await.unwrap();
+    node.leader().await;
+
+    // The test has one thread, so the batcher cannot take a proposal before its caller gives up.
+    let passed = deadline_in(Duration::ZERO);
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    let single = node.toys.propose(set("late", "value"), passed).await;
+    let term = node.toys.leadership().term;
+    let atomic = node.toys.propose_in_term(term, vec![set("late", "value")], passed).await;
+
+    assert_eq!((single, atomic), (Err(ProposeError::Overloaded), Err(ProposeError::Overloaded)));
+    assert_eq!(node.set("late", "value").await.unwrap().reply, PreviousCount(0));
+    node.stop().await;
+}
