@@ -165,3 +165,16 @@ async fn a_repeat_shows_the_present_state_of_each_message() {
         assert_eq!(json!(shown), json!(states), "{path}");
     }
 }
+
+#[tokio::test]
+async fn a_repeated_batch_does_not_read_the_content_of_its_messages() {
+    let harness = crate::transactions::harness().await;
+    let body = json!({"messages": [item("stock"), item("stock")]});
+    send_keyed(&harness, BATCH, &body).await.expect(200);
+
+    let store = &harness.fakes.store;
+    *store.damaged.lock() = Some(*store.records.lock().keys().next().unwrap());
+
+    let again = send_keyed(&harness, BATCH, &body).await.expect(200).json();
+    assert_eq!(again["results"][0]["replayed"], true);
+}

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, NewMessage, Status};
@@ -19,9 +18,6 @@ use crate::problem::Problem;
 
 /// `Idempotent-Replayed`: an earlier request with the same key has done all of this.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-
-/// How many messages of a repeated batch are read at a time.
-const CONCURRENT_READS: usize = 8;
 
 /// A message that was accepted.
 // The client's type of this name is released, so it cannot get the field `deleted`.
@@ -90,23 +86,14 @@ async fn statuses(
     ids: Vec<MessageId>,
     deadline: Instant,
 ) -> Result<Vec<Option<Status>>, StoreError> {
-    let mut ids = ids.into_iter();
-    let Some(first) = ids.next() else { return Ok(Vec::new()) };
-    // The first read makes this node catch up, so the others need not ask the leader.
-    let mut statuses = vec![status(hub, first, Consistency::Linearizable, deadline).await?];
-    let reads = stream::iter(ids).map(|id| status(hub, id, Consistency::Stale, deadline));
-    statuses.extend(reads.buffered(CONCURRENT_READS).try_collect::<Vec<_>>().await?);
-    Ok(statuses)
-}
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
 
-async fn status(
-    hub: &Hub,
-    id: MessageId,
-    consistency: Consistency,
-    deadline: Instant,
-) -> Result<Option<Status>, StoreError> {
-    let record = hub.store_call(deadline, hub.store.get(id, consistency, deadline)).await?;
-    Ok(record.map(|record| record.status))
+    // One read for all: senders repeat a batch when the store is slow, so a repeat must not cost more than the first request.
+    let read = hub.consumer_queue.statuses(&ids, Consistency::Linearizable, deadline);
+    let summaries = hub.store_call(deadline, read).await?;
+    Ok(summaries.into_iter().map(|summary| summary.map(|summary| summary.status)).collect())
 }
 
 fn deleted(id: MessageId) -> Problem {
