@@ -13,6 +13,7 @@ from support import run, unique_name, until
 PID_FILE = "/tmp/rabbitmq.pid"
 # The container outlives a killed broker, and so keeps its port.
 KEEP_RUNNING = "while true; do PATH=/usr/lib/rabbitmq/bin:$PATH rabbitmq-server; done"
+CONTROL = 'PATH=/usr/lib/rabbitmq/bin:$PATH rabbitmqctl "$@"'
 # One scheduler that does not spin leaves the processors to the other tests.
 ERLANG_FLAGS = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none"
 # By default, the broker checks consumer timeouts once a minute.
@@ -45,6 +46,13 @@ class RabbitServer:
         killed = self.pid()
         run("docker", "exec", self.container, "sh", "-c", f"kill -KILL {killed}")
         until(lambda: self.is_up() and self.pid() != killed)
+
+    def restricted_url(self, configure):
+        """The URL of a new user who may configure only the names that match this pattern."""
+        user = unique_name()
+        for command in [["add_user", user, "test"], ["set_permissions", user, configure, ".*", ".*"]]:
+            run("docker", "exec", self.container, "sh", "-c", CONTROL, "rabbitmqctl", *command)
+        return self.url.replace("test:", f"{user}:")
 
     def queue(self, kind="classic", arguments=None, name=None):
         """Declares a durable queue, and returns its name."""

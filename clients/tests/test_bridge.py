@@ -263,10 +263,86 @@ def test_binary_ids_and_names_arrive_percent_encoded(server, broker, start, targ
     assert second["content"] == 2
 
 
-def test_a_stream_stops_its_route(server, broker, start, target):
-    stream = broker.queue("stream")
+# --- Queues that would lose messages ---
 
-    with start(server.env, to_hub(stream, target)) as bridge:
+NO_REDELIVERY = {"x-queue-type": "quorum", "x-delivery-limit": 0}
+OTHER_ARGUMENTS = {
+    "x-max-length-bytes": 10**10,
+    "x-overflow": "reject-publish",
+    "x-queue-leader-locator": "balanced",
+    "x-single-active-consumer": True,
+}
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        pytest.param({"auto_delete": True}, "is auto-delete", id="auto-delete"),
+        pytest.param({"auto_delete": True, "durable": False}, "is auto-delete", id="transient"),
+        pytest.param({"arguments": NO_REDELIVERY}, "x-delivery-limit of 0", id="limit"),
+        pytest.param({"arguments": NO_REDELIVERY | OTHER_ARGUMENTS}, "x-delivery-limit of 0", id="arguments"),
+        pytest.param({"arguments": {"x-queue-type": "stream"}}, "is a stream", id="stream"),
+    ],
+)
+def test_a_lossy_queue_is_refused_and_keeps_its_messages(server, broker, start, target, settings, reason):
+    queue = unique_name()
+    with broker.channel() as channel:
+        channel.queue_declare(queue, **{"durable": True} | settings)
+    broker.publish(queue, "1")
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        bridge.expect(f"retrying: .*{reason}")
+        assert not bridge.is_ready()
+        bridge.stop()
+
+    until(lambda: broker.state(queue).message_count == 1)
+
+
+def test_a_route_starts_once_its_lossy_queue_is_replaced(server, broker, start, target):
+    queue = broker.queue(arguments=NO_REDELIVERY)
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        bridge.expect("x-delivery-limit of 0")
+        with broker.channel() as channel:
+            channel.queue_delete(queue)
+        broker.publish(broker.queue("quorum", OTHER_ARGUMENTS | {"x-delivery-limit": 5}, queue), "1")
+
+        assert receive_contents(target, 1) == [1]
+        assert "cannot check" not in bridge.output()
+
+
+def test_a_queue_is_consumed_although_its_long_name_makes_the_broker_fail_the_check(
+    server, broker, start, target
+):
+    queue = broker.queue(name="я" * 60)
+    broker.publish(queue, "1", type="t")
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        bridge.expect("warning: .*cannot check.*INTERNAL_ERROR")
+        assert receive_contents(target, 1) == [1]
+
+
+def test_the_check_does_not_recreate_a_deleted_queue(server, broker, start, queue):
+    target = server.client(unique_name())
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        bridge.expect("retrying: .*HUB-")
+        with broker.channel() as channel:
+            channel.queue_delete(queue)
+        target.register(delivery={"mode": "pull"})
+
+        bridge.expect(f"no queue '{queue}'")
+        assert "cannot check" not in bridge.output()
+
+
+def test_without_permission_to_check_a_route_warns_and_stops_at_the_first_message_of_a_stream(
+    server, broker, start, target
+):
+    stream = broker.queue("stream")
+    env = server.env | {"MESSAGE_HUB_BRIDGE_BROKER": broker.restricted_url(r"\.errors$")}
+
+    with start(env, to_hub(stream, target)) as bridge:
+        bridge.expect("warning: .*cannot check.*ACCESS_REFUSED")
         until(bridge.is_ready)
         broker.publish(stream, "1")
         bridge.expect("stopped: .*stream")

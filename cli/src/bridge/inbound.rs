@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use hub_core::error::code;
-use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, Session};
+use hub_storage::rabbitmq::bridge::{Consumer, Delivery, Publication, QueueVerdict, Session};
 use message_hub_client::{Call, Error, MessageInput, Problem, source};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -87,6 +87,7 @@ impl Inbound<'_> {
         session.consumer_count(queue).await?;
         session.ensure_queue(error_queue).await?;
         self.wait_for_hub().await?;
+        self.check_queue(session).await?;
         if ordering_key_header.is_none() {
             return Ok(());
         }
@@ -103,9 +104,24 @@ impl Inbound<'_> {
             }
             output::note(&format!("{}: takes over from the other bridge", self.supervisor.monitor.name));
             self.wait_for_hub().await?;
+            self.check_queue(session).await?;
         }
         while session.consumer_count(queue).await? > 0 {
             self.supervisor.back_off(RouteError::OtherConsumer).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_queue(&self, session: &Session) -> Result<(), RouteError> {
+        match self.supervisor.bridge.broker.check_queue(&self.route.queue).await? {
+            QueueVerdict::Suitable => {}
+            QueueVerdict::Lossy(reason) => return Err(RouteError::LossyQueue(reason)),
+            // The permission to configure a queue includes deleting it, so the bridge does not demand it.
+            QueueVerdict::Unknown(refusal) => {
+                // The broker also refuses the check of a queue that was deleted meanwhile.
+                session.consumer_count(&self.route.queue).await?;
+                self.supervisor.monitor.record_unchecked_queue(&refusal);
+            }
         }
         Ok(())
     }

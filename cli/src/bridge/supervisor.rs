@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hub_core::id::ServiceName;
 use hub_storage::rabbitmq;
-use hub_storage::rabbitmq::bridge::{Endpoint, NotPublished, Session};
+use hub_storage::rabbitmq::bridge::{Endpoint, LossyQueue, NotPublished, Session};
 use message_hub_client::{Client, Error, Problem};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,8 @@ pub(super) enum RouteError {
     Unconfirmed,
     #[error("the queue has another consumer, so the ordering keys would lose their order")]
     OtherConsumer,
+    #[error(transparent)]
+    LossyQueue(LossyQueue),
     #[error("the error queue takes no message")]
     ErrorQueue(#[source] NotPublished),
     #[error(transparent)]
@@ -110,6 +112,7 @@ impl Supervisor<'_> {
                 self.sleep(DEFAULT_BACKOFF).await?;
             },
             RouteError::Broker(error) if error.is_channel_error() => REFUSAL_BACKOFF,
+            RouteError::LossyQueue(_) => REFUSAL_BACKOFF,
             _ => DEFAULT_BACKOFF,
         };
 

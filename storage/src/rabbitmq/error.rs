@@ -124,6 +124,23 @@ impl Error {
         matches!(self, Self::Broker { source, .. } if source.is_amqp_soft_error())
     }
 
+    /// The broker's text, if it has refused a request for its arguments or for a missing permission.
+    pub(super) fn refusal_text(&self) -> Option<&str> {
+        let Self::Broker { source, .. } = self else { return None };
+        let ErrorKind::ProtocolError(error) = source.kind() else { return None };
+        matches!(
+            error.kind(),
+            AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED | AMQPSoftError::ACCESSREFUSED)
+        )
+        .then(|| error.get_message().as_str())
+    }
+
+    /// Whether the broker has closed the connection for a fault of its own.
+    pub(super) fn is_internal_error(&self) -> bool {
+        let Self::Broker { source, .. } = self else { return false };
+        matches!(protocol_error(source), Some(AMQPErrorKind::Hard(AMQPHardError::INTERNALERROR)))
+    }
+
     /// Whether the connection has as many channels as the broker allows.
     pub(super) fn is_out_of_channels(&self) -> bool {
         matches!(self, Self::Limit(source) if matches!(source.kind(), ErrorKind::ChannelsLimitReached))

@@ -4,9 +4,11 @@ mod consumer;
 mod escape;
 mod message;
 mod publisher;
+mod queue_check;
 mod session;
 
 pub use consumer::Consumer;
 pub use message::{AmqpMessage, Delivery, Publication, ShortText, TooLong};
 pub use publisher::{NotPublished, Publisher};
+pub use queue_check::{LossyQueue, QueueVerdict};
 pub use session::{Endpoint, Session};

@@ -9,10 +9,12 @@ use lapin::uri::AMQPUri;
 use lapin::{Channel, Connection, ExchangeKind, Queue};
 
 use super::escape::escaping;
+use super::queue_check::{QueueCheck, QueueVerdict};
 use super::{Consumer, Publisher, ShortText};
 use crate::ServerUrl;
 use crate::rabbitmq::Error;
 use crate::rabbitmq::connection::{self, channel, with_timeout};
+use crate::rabbitmq::error::chain;
 use crate::rabbitmq::options::parse_uri;
 
 /// Where the broker is.
@@ -36,6 +38,28 @@ impl Endpoint {
             self.url.reload(|url| url.parse::<AMQPUri>().ok()).await;
         }
         opened.map(Session)
+    }
+
+    /// Checks whether an existing queue would lose messages. Changes nothing, but the broker logs each refused declaration.
+    ///
+    /// It has a connection of its own, which RabbitMQ closes with an internal error if a refusal quotes a long non-ASCII name.
+    pub async fn check_queue(&self, queue: &ShortText) -> Result<QueueVerdict, Error> {
+        let check = async {
+            let session = self.connect("message-hub bridge: queue check".to_owned()).await?;
+            let verdict = session.check_queue(queue).await;
+            session.close().await;
+            verdict
+        };
+
+        match check.await {
+            // These would recur, and keep a working queue from being consumed.
+            Err(error)
+                if error.is_internal_error() || error.is_unreadable() || matches!(error, Error::Limit(_)) =>
+            {
+                Ok(QueueVerdict::Unknown(chain(&error)))
+            }
+            result => result,
+        }
     }
 }
 
@@ -63,12 +87,25 @@ impl Session {
         Ok(find_queue(&channel(&self.0).await?, queue).await?.consumer_count())
     }
 
+    async fn check_queue(&self, queue: &ShortText) -> Result<QueueVerdict, Error> {
+        let mut check = QueueCheck::new();
+        loop {
+            let Err(error) = self.declare(queue, check.options, check.arguments.clone()).await else {
+                return Ok(QueueVerdict::Suitable);
+            };
+            let Some(refusal) = error.refusal_text() else { return Err(error) };
+            if let Some(verdict) = check.record_refusal(refusal) {
+                return Ok(verdict);
+            }
+        }
+    }
+
     /// Creates a durable queue, unless one of this name exists, with whatever arguments.
     pub async fn ensure_queue(&self, queue: &ShortText) -> Result<(), Error> {
         match self.consumer_count(queue).await {
             Err(error) if error.is_missing_queue() => {
-                self.declare(queue, QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() })
-                    .await
+                let durable = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
+                self.declare(queue, durable, FieldTable::default()).await
             }
             found => found.map(drop),
         }
@@ -76,23 +113,23 @@ impl Session {
 
     /// Takes a lock that ends with this connection, by declaring an exclusive queue. Returns `false` if another has it.
     pub async fn try_lock(&self, name: &ShortText) -> Result<bool, Error> {
-        match self
-            .declare(name, QueueDeclareOptions { exclusive: true, ..QueueDeclareOptions::default() })
-            .await
-        {
+        let exclusive = QueueDeclareOptions { exclusive: true, ..QueueDeclareOptions::default() };
+        match self.declare(name, exclusive, FieldTable::default()).await {
             Err(error) if error.is_locked_queue() => Ok(false),
             declared => declared.map(|()| true),
         }
     }
 
-    async fn declare(&self, queue: &ShortText, options: QueueDeclareOptions) -> Result<(), Error> {
+    async fn declare(
+        &self,
+        queue: &ShortText,
+        options: QueueDeclareOptions,
+        arguments: FieldTable,
+    ) -> Result<(), Error> {
         let channel = channel(&self.0).await?;
-        with_timeout(
-            "declare a queue",
-            channel.queue_declare(queue.0.clone(), options, FieldTable::default()),
-        )
-        .await
-        .map(drop)
+        with_timeout("declare a queue", channel.queue_declare(queue.0.clone(), options, arguments))
+            .await
+            .map(drop)
     }
 
     /// Fails if the exchange does not exist.
