@@ -298,6 +298,27 @@ def test_a_lossy_queue_is_refused_and_keeps_its_messages(server, broker, start, 
     until(lambda: broker.state(queue).message_count == 1)
 
 
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        pytest.param(
+            NO_REDELIVERY | {"x-overflow": "drop-head", "x-single-active-consumer": True},
+            "x-delivery-limit of 0",
+            id="limit",
+        ),
+        pytest.param({"x-queue-type": "stream"}, "is a stream", id="stream"),
+    ],
+)
+def test_a_lossy_queue_is_refused_although_its_name_fills_the_brokers_errors(
+    server, broker, start, target, arguments, reason
+):
+    queue = broker.queue(arguments=arguments, name=unique_name().ljust(200, "q"))
+
+    with start(server.env, to_hub(queue, target)) as bridge:
+        bridge.expect(f"retrying: .*{reason}")
+        assert not bridge.is_ready()
+
+
 def test_a_route_starts_once_its_lossy_queue_is_replaced(server, broker, start, target):
     queue = broker.queue(arguments=NO_REDELIVERY)
 

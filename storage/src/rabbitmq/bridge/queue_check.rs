@@ -1,7 +1,8 @@
 //! Finds out whether a queue would lose messages when its consumer restarts. Pure: the session sends the declarations.
 //!
 //! AMQP has no request for a queue's settings. But RabbitMQ refuses a declaration that differs from the existing queue, and names
-//! the first difference. So each declaration adopts what the last refusal has revealed.
+//! the first difference. So each declaration adopts what the last refusal has revealed. If a long queue name leaves no room for the
+//! value in the refusal, the declarations try the possible values in turn.
 
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
@@ -9,6 +10,8 @@ use lapin::types::{AMQPValue, FieldTable};
 /// Each declaration has an invalid value for this argument, so that none recreates a queue that was just deleted. RabbitMQ compares
 /// it after the settings that matter here.
 const INVALID_ARGUMENT: &str = "x-queue-leader-locator";
+const QUEUE_TYPE: &str = "x-queue-type";
+const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
 /// Why a bridge must not consume a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,33 +52,70 @@ pub(super) struct QueueCheck {
 impl QueueCheck {
     pub(super) fn new() -> Self {
         let mut arguments = FieldTable::default();
-        arguments.insert(INVALID_ARGUMENT.into(), AMQPValue::LongString("message-hub-check".into()));
+        arguments.insert(INVALID_ARGUMENT.into(), text("message-hub-check"));
         Self { options: QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() }, arguments }
     }
 
     /// Takes the text with which the broker has refused the declaration. Returns `None` if another declaration is needed.
     pub(super) fn record_refusal(&mut self, refusal: &str) -> Option<QueueVerdict> {
         let lossy = |reason| Some(QueueVerdict::Lossy(reason));
+        let unknown = || Some(QueueVerdict::Unknown(refusal.to_owned()));
+        let Some(setting) = differing_setting(refusal) else { return unknown() };
 
-        match (differing_setting(refusal), current_value(refusal)) {
-            (Some("durable"), _) if self.options.durable => {
-                self.options.durable = false;
-                None
-            }
-            (Some("auto_delete"), _) => lossy(LossyQueue::AutoDelete),
-            (Some("x-queue-type"), Some(AMQPValue::LongString(kind))) if kind.as_bytes() == b"stream" => {
-                lossy(LossyQueue::Stream)
-            }
+        // The broker confirms a declared value by naming another setting.
+        let known_value =
+            |name| if name == setting { current_value(refusal) } else { self.declared(name).cloned() };
+        if known_value(QUEUE_TYPE) == Some(text("stream")) {
+            return lossy(LossyQueue::Stream);
+        }
+        if known_value(DELIVERY_LIMIT) == Some(AMQPValue::LongLongInt(0)) {
+            return lossy(LossyQueue::NoRedelivery);
+        }
+
+        match setting {
+            "durable" if self.options.durable => self.options.durable = false,
+            "auto_delete" => return lossy(LossyQueue::AutoDelete),
             // RabbitMQ compares the exchange before the limit.
-            (Some("x-dead-letter-exchange" | INVALID_ARGUMENT), _) => Some(QueueVerdict::Suitable),
-            (Some("x-delivery-limit"), Some(AMQPValue::LongLongInt(0))) => lossy(LossyQueue::NoRedelivery),
-            (Some(name), Some(value)) if !self.arguments.contains_key(name) => {
-                self.arguments.insert(name.into(), value);
-                None
+            "x-dead-letter-exchange" | INVALID_ARGUMENT => return Some(QueueVerdict::Suitable),
+            // The limit is not 0, and its exact value does not matter.
+            DELIVERY_LIMIT if self.declared(DELIVERY_LIMIT).is_some() => return Some(QueueVerdict::Suitable),
+            DELIVERY_LIMIT => {
+                self.arguments.insert(setting.into(), AMQPValue::LongLongInt(0));
             }
-            _ => Some(QueueVerdict::Unknown(refusal.to_owned())),
+            _ => {
+                let Some(value) = self.next_value(setting, refusal) else { return unknown() };
+                self.arguments.insert(setting.into(), value);
+            }
+        }
+        None
+    }
+
+    fn declared(&self, argument: &str) -> Option<&AMQPValue> {
+        self.arguments.inner().get(argument)
+    }
+
+    /// Returns no value twice, so that the check ends.
+    fn next_value(&self, argument: &str, refusal: &str) -> Option<AMQPValue> {
+        let mut candidates = possible_values(argument).into_iter();
+        match self.declared(argument) {
+            None => current_value(refusal).or_else(|| candidates.next()),
+            Some(refused) => candidates.skip_while(|value| value != refused).nth(1),
         }
     }
+}
+
+/// The values of an argument that has only a few.
+fn possible_values(argument: &str) -> Vec<AMQPValue> {
+    match argument {
+        QUEUE_TYPE => ["quorum", "classic", "stream"].map(text).into(),
+        "x-overflow" => ["reject-publish", "drop-head", "reject-publish-dlx"].map(text).into(),
+        "x-single-active-consumer" => [true, false].map(AMQPValue::Boolean).into(),
+        _ => Vec::new(),
+    }
+}
+
+fn text(value: &str) -> AMQPValue {
+    AMQPValue::LongString(value.into())
 }
 
 fn differing_setting(refusal: &str) -> Option<&str> {
@@ -91,7 +131,7 @@ fn current_value(refusal: &str) -> Option<AMQPValue> {
     };
 
     match kind {
-        "longstr" => Some(AMQPValue::LongString(value.into())),
+        "longstr" => Some(text(value)),
         "bool" => value.parse().ok().map(AMQPValue::Boolean),
         _ => value.parse().ok().map(AMQPValue::LongLongInt),
     }
@@ -110,6 +150,16 @@ mod tests {
 
         assert_eq!(check.record_refusal(REFUSAL), None);
         assert_eq!(check.record_refusal(REFUSAL), Some(QueueVerdict::Unknown(REFUSAL.to_owned())));
+    }
+
+    #[test]
+    fn the_check_ends_if_the_broker_refuses_every_queue_type() {
+        let refusal = "PRECONDITION_FAILED - inequivalent arg 'x-queue-type' for queue 'q...";
+        let mut check = QueueCheck::new();
+
+        let verdicts: Vec<_> = (0..4).map(|_| check.record_refusal(refusal)).collect();
+
+        assert_eq!(verdicts, [None, None, None, Some(QueueVerdict::Unknown(refusal.to_owned()))]);
     }
 
     #[test]
