@@ -52,13 +52,21 @@ async fn freeze_while_delivering(harness: &Harness, hub: usize) -> anyhow::Resul
     let owner = harness.cluster.view(hub).await?.node_id.cast_signed();
     let node = harness.cluster.nodes.get(hub).context("no such hub")?;
     let claims = format!("SELECT id FROM deliveries WHERE owner = {owner}");
+    let find_in_flight = async || -> anyhow::Result<Vec<(String, usize)>> {
+        let claimed = harness.servers.postgres.sql(&claims).await?;
+        let arrived = claimed.lines().map(|id| (id.to_owned(), harness.receiver.arrived(id)));
+        Ok(arrived.filter(|(_, times)| *times > 0).collect())
+    };
+
     wait::until("the hub is at work", RECOVERY_TIMEOUT, async || {
+        // A freeze can make the hub's connections time out. If it were frozen again at once, it might never reconnect.
+        if find_in_flight().await?.is_empty() {
+            return Ok(None);
+        }
+
         node.freeze().await?;
         tokio::time::sleep(STATEMENT_GRACE).await;
-        let claimed = harness.servers.postgres.sql(&claims).await;
-        let claimed = claimed.inspect_err(|_| drop(node.thaw()))?;
-        let arrived = claimed.lines().map(|id| (id.to_owned(), harness.receiver.arrived(id)));
-        let in_flight: Vec<_> = arrived.filter(|(_, times)| *times > 0).collect();
+        let in_flight = find_in_flight().await.inspect_err(|_| drop(node.thaw()))?;
         if in_flight.is_empty() {
             node.thaw()?;
             return Ok(None);
