@@ -180,9 +180,8 @@ impl Peers {
 
         // The clocks have gone on while this node waited for the slowest answer.
         let now = self.transport.inner.clock.instant();
-        let current = |(sample, received_at): (ClockSample, Instant)| ClockSample {
-            wall: sample.wall.plus(now.saturating_duration_since(received_at)),
-            ..sample
+        let current = |(sample, received_at): (ClockSample, Instant)| {
+            sample.plus(now.saturating_duration_since(received_at))
         };
         answers.into_iter().flatten().map(current).collect()
     }
@@ -204,7 +203,8 @@ impl Peers {
 
         let received_at = clock.instant();
         let trip = received_at.saturating_duration_since(started);
-        let wall = Timestamp::from_millis(reply.wall_ms).plus(trip / 2);
-        Some((ClockSample { node, wall }, received_at))
+        let wall = Timestamp::from_millis(reply.wall_ms);
+        let hub_time = reply.hub_time_ms.map(Timestamp::from_millis);
+        Some((ClockSample { node, wall, hub_time }.plus(trip / 2), received_at))
     }
 }

@@ -13,6 +13,22 @@ pub struct ClockSample {
     pub node: NodeId,
     /// Its time.
     pub wall: Timestamp,
+    /// Its hub time, if it is another node whose clock has settled. Nodes before 0.5 do not report it.
+    pub hub_time: Option<Timestamp>,
+}
+
+impl ClockSample {
+    /// A sample of the wall clock alone.
+    #[must_use]
+    pub const fn new(node: NodeId, wall: Timestamp) -> Self {
+        Self { node, wall, hub_time: None }
+    }
+
+    /// The estimate for a moment that is `elapsed` later.
+    #[must_use]
+    pub fn plus(self, elapsed: Duration) -> Self {
+        Self { wall: self.wall.plus(elapsed), hub_time: self.hub_time.map(|time| time.plus(elapsed)), ..self }
+    }
 }
 
 /// A voter whose wall clock is too far from the median to be counted.
@@ -59,9 +75,12 @@ impl LeaderClock {
     /// starts at the floor.
     #[must_use]
     pub fn start(samples: &[ClockSample], floor: Timestamp, since_boot: Duration) -> Self {
-        // The cluster may have been down for any time. But a clock that is behind the state is slow.
+        // A running node knows the time. Without one, the cluster may have been down for any time, but a clock that is behind
+        // the state is probably slow.
+        let running = samples.iter().filter_map(|sample| sample.hub_time).min();
         let walls = samples.iter().map(|sample| sample.wall);
-        let expected = walls.filter(|wall| floor.since(*wall) <= Self::TOLERANCE).min().unwrap_or(floor);
+        let slowest_plausible = walls.filter(|wall| floor.since(*wall) <= Self::TOLERANCE).min();
+        let expected = running.or(slowest_plausible).unwrap_or(floor);
 
         let start = split_outliers(samples, expected).0.map_or(floor, |median| median.max(floor));
         let mut clock =
@@ -150,7 +169,7 @@ mod tests {
     fn of_two_nodes_the_one_in_1970_does_not_count() {
         let now = Timestamp::from_millis(1_800_000_000_000);
         let samples =
-            [(1, Timestamp::EPOCH), (2, now)].map(|(node, wall)| ClockSample { node: NodeId(node), wall });
+            [(1, Timestamp::EPOCH), (2, now)].map(|(node, wall)| ClockSample::new(NodeId(node), wall));
         let mut clock = LeaderClock::start(&samples, Timestamp::EPOCH, Duration::ZERO);
         assert_eq!(clock.now(Duration::ZERO), now);
         let off = clock.adjust(&samples, Duration::ZERO);
@@ -159,9 +178,22 @@ mod tests {
     }
 
     #[test]
+    fn a_wrong_clock_at_a_start_loses_against_one_running_node() {
+        let hour = |hours: i64| Timestamp::from_millis(1_800_000_000_000 + hours * 3_600_000);
+        let start = |own, hub_time, floor| {
+            let running = ClockSample { node: NodeId(1), wall: hour(0), hub_time: Some(hub_time) };
+            let samples = [running, ClockSample::new(NodeId(2), own)];
+            LeaderClock::start(&samples, floor, Duration::ZERO).now(Duration::ZERO)
+        };
+
+        assert_eq!(start(hour(720), hour(24), hour(24)), hour(24), "fast, and hub time is ahead of the date");
+        assert_eq!(start(hour(-1), hour(0), hour(-2)), hour(0), "slow, but not behind the log");
+    }
+
+    #[test]
     fn of_two_clocks_the_one_that_left_hub_time_is_blamed() {
         let now = 1_800_000_000_000;
-        let sample = |node, millis| ClockSample { node: NodeId(node), wall: Timestamp::from_millis(millis) };
+        let sample = |node, millis| ClockSample::new(NodeId(node), Timestamp::from_millis(millis));
 
         for step in [-3_600_000, 3_600_000] {
             let mut clock = LeaderClock::start(&[sample(1, now)], Timestamp::EPOCH, Duration::ZERO);

@@ -357,7 +357,7 @@ async fn set_clock(context: &NodeContext, me: NodeId, peers: &Peers, nodes: &Nod
     if let Some(reason) = implausible_clock(wall) {
         warn!("[{}] {reason}", code::CLOCK);
     }
-    samples.push(ClockSample { node: me, wall });
+    samples.push(ClockSample::new(me, wall));
     context.clock.reset(&samples, Timestamp::EPOCH);
 }
 

@@ -33,7 +33,7 @@ impl<M: StateMachine> Core<M> {
             return false;
         }
 
-        samples.push(ClockSample { node, wall: self.clock.wall() });
+        samples.push(ClockSample::new(node, self.clock.wall()));
         self.clock.settle(&samples);
         true
     }

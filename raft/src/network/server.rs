@@ -255,7 +255,11 @@ impl Hub for PeerService {
 
     async fn wall_clock(&self, request: Request<pb::WallClockRequest>) -> Result<pb::WallClockReply, Status> {
         Self::require_member(&request)?;
-        Ok(pb::WallClockReply { wall_ms: self.transport.clock.wall().as_millis() })
+        let clock = &self.transport.clock;
+        Ok(pb::WallClockReply {
+            wall_ms: clock.wall().as_millis(),
+            hub_time_ms: clock.is_settled().then(|| clock.now().as_millis()),
+        })
     }
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Result<pb::StatusReply, Status> {

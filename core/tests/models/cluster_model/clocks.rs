@@ -33,14 +33,22 @@ impl World {
 
     fn sample(&self, at: usize) -> ClockSample {
         let wall = Timestamp::from_millis(self.true_time() + self.machines[at].off);
-        ClockSample { node: NodeId(u64::try_from(at).unwrap_or(0)), wall }
+        ClockSample::new(NodeId(u64::try_from(at).unwrap_or(0)), wall)
     }
 
     /// The clocks that this machine can ask, including its own.
     fn samples(&self, at: usize) -> Vec<ClockSample> {
         let voters = self.folder(at).map(|folder| folder.group().1).unwrap_or_default();
         let others = voters.iter().filter_map(|voter| self.reach(at, *voter)).filter(|other| *other != at);
-        others.chain([at]).map(|at| self.sample(at)).collect()
+        let ask = |other| ClockSample {
+            hub_time: self.is_settled(other).then(|| self.now(other)),
+            ..self.sample(other)
+        };
+        others.map(ask).chain([self.sample(at)]).collect()
+    }
+
+    fn is_settled(&self, at: usize) -> bool {
+        self.process(at).is_some_and(|process| process.settled)
     }
 
     /// The time on this node.
@@ -54,10 +62,13 @@ impl World {
     pub(crate) fn init_clock(&mut self, at: usize) {
         let newest = self.folder(at).and_then(|folder| folder.log.last());
         let newest = newest.map_or(Timestamp::EPOCH, |entry| entry.time);
-        let settled = self.process(at).is_some_and(|process| process.settled);
+        let settled = self.is_settled(at);
         let floor = if settled { newest.max(self.now(at)) } else { newest };
         let samples = self.samples(at);
-        let clock = LeaderClock::start(&samples, floor, self.since_boot());
+
+        // As in `HubClock::reset`, only a majority of clocks moves a settled one.
+        let counted = if settled && !LeaderClock::has_majority(&samples) { &[] } else { samples.as_slice() };
+        let clock = LeaderClock::start(counted, floor, self.since_boot());
         if let Some(process) = self.machines[at].process.as_mut() {
             process.clock = Some(clock);
             process.settled |= process.leads || samples.len() > 1;

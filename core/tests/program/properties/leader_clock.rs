@@ -11,7 +11,7 @@ const T: i64 = 1_800_000_000_000;
 fn samples(walls: &[i64]) -> Vec<ClockSample> {
     (1..)
         .zip(walls)
-        .map(|(node, wall)| ClockSample { node: NodeId(node), wall: Timestamp::from_millis(*wall) })
+        .map(|(node, wall)| ClockSample::new(NodeId(node), Timestamp::from_millis(*wall)))
         .collect()
 }
 

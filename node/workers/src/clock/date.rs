@@ -35,7 +35,7 @@ pub async fn wait_for_date(
         );
     }
     // Hub time may have begun before the clock was set.
-    clock.adjust(&[ClockSample { node, wall: clock.wall() }]);
+    clock.adjust(&[ClockSample::new(node, clock.wall())]);
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ impl HubClock {
     /// Starts hub time at the machine's wall clock.
     #[must_use]
     pub fn new(machine: impl TimeSource) -> Self {
-        let own = ClockSample { node: NodeId(0), wall: machine.wall() };
+        let own = ClockSample::new(NodeId(0), machine.wall());
         let time = LeaderClock::start(&[own], Timestamp::EPOCH, machine.since_boot());
         // The first comparison is believed: a clock that jumps later has to prove itself. A clock that cannot be right shows no
         // date, so the first one that can be is believed instead.
@@ -241,10 +241,8 @@ mod tests {
     }
 
     fn samples(walls: &[i64]) -> Vec<ClockSample> {
-        let sample = |(node, wall): (u64, &i64)| ClockSample {
-            node: NodeId(node),
-            wall: Timestamp::from_millis(*wall),
-        };
+        let sample =
+            |(node, wall): (u64, &i64)| ClockSample::new(NodeId(node), Timestamp::from_millis(*wall));
         (1..).zip(walls).map(sample).collect()
     }
 

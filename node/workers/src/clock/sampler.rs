@@ -102,7 +102,7 @@ impl ClockSampler {
 
     async fn samples(&self) -> Vec<ClockSample> {
         let mut samples = self.peers.wall_clocks(PEER_TIMEOUT).await;
-        samples.push(ClockSample { node: self.node, wall: self.clock.wall() });
+        samples.push(ClockSample::new(self.node, self.clock.wall()));
         samples
     }
 }
