@@ -306,6 +306,11 @@ def test_a_lossy_queue_is_refused_and_keeps_its_messages(server, broker, start, 
             "x-delivery-limit of 0",
             id="limit",
         ),
+        pytest.param(
+            NO_REDELIVERY | {"x-dead-letter-strategy": "at-most-once", "x-quorum-initial-group-size": 5},
+            "x-delivery-limit of 0",
+            id="quorum-arguments",
+        ),
         pytest.param({"x-queue-type": "stream"}, "is a stream", id="stream"),
     ],
 )

@@ -2,7 +2,7 @@
 //!
 //! AMQP has no request for a queue's settings. But RabbitMQ refuses a declaration that differs from the existing queue, and names
 //! the first difference. So each declaration adopts what the last refusal has revealed. If a long queue name leaves no room for the
-//! value in the refusal, the declarations try the possible values in turn.
+//! value in the refusal, the declarations try the usual values in turn.
 
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
@@ -96,7 +96,7 @@ impl QueueCheck {
 
     /// Returns no value twice, so that the check ends.
     fn next_value(&self, argument: &str, refusal: &str) -> Option<AMQPValue> {
-        let mut candidates = possible_values(argument).into_iter();
+        let mut candidates = usual_values(argument).into_iter();
         match self.declared(argument) {
             None => current_value(refusal).or_else(|| candidates.next()),
             Some(refused) => candidates.skip_while(|value| value != refused).nth(1),
@@ -104,10 +104,12 @@ impl QueueCheck {
     }
 }
 
-/// The values of an argument that has only a few.
-fn possible_values(argument: &str) -> Vec<AMQPValue> {
+/// The usual values of an argument that has only a few.
+fn usual_values(argument: &str) -> Vec<AMQPValue> {
     match argument {
         QUEUE_TYPE => ["quorum", "classic", "stream"].map(text).into(),
+        "x-dead-letter-strategy" => ["at-most-once", "at-least-once"].map(text).into(),
+        "x-quorum-initial-group-size" => [3, 5, 1, 7].map(AMQPValue::LongLongInt).into(),
         "x-overflow" => ["reject-publish", "drop-head", "reject-publish-dlx"].map(text).into(),
         "x-single-active-consumer" => [true, false].map(AMQPValue::Boolean).into(),
         _ => Vec::new(),
