@@ -547,9 +547,11 @@ pub struct WallClockRequest {}
 pub struct WallClockReply {
     #[prost(sint64, tag = "1")]
     pub wall_ms: i64,
-    /// Absent until the node's clock has settled, and before 0.5.
+    /// Hub time and its date are absent until the node's clock has settled, and before 0.5.
     #[prost(sint64, optional, tag = "2")]
     pub hub_time_ms: ::core::option::Option<i64>,
+    #[prost(sint64, optional, tag = "3")]
+    pub date_ms: ::core::option::Option<i64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hub_core::history::Volume;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, Trouble};
-use hub_core::time::{ClockSample, Timestamp};
+use hub_core::time::{ClockSample, Moment, Timestamp};
 use hub_tls::Mode;
 use parking_lot::Mutex;
 
@@ -169,6 +169,13 @@ impl Peers {
         self.sample_clocks_of(self.live(), limit).await
     }
 
+    /// The same for all nodes whose address is known, because a node that starts does not know yet which are live.
+    pub async fn sample_all_clocks(&self, limit: Duration) -> Vec<ClockSample> {
+        let known = self.transport.inner.addresses().into_iter().map(|(node, _)| node);
+        let others: Vec<_> = known.filter(|node| *node != self.transport.node()).collect();
+        self.sample_clocks_of(others, limit).await
+    }
+
     /// The current wall-clock times of those of `nodes` that answer within `limit`.
     pub async fn sample_clocks_of(
         &self,
@@ -204,7 +211,10 @@ impl Peers {
         let received_at = clock.instant();
         let trip = received_at.saturating_duration_since(started);
         let wall = Timestamp::from_millis(reply.wall_ms);
-        let hub_time = reply.hub_time_ms.map(Timestamp::from_millis);
-        Some((ClockSample { node, wall, hub_time }.plus(trip / 2), received_at))
+        let moment = reply.hub_time_ms.zip(reply.date_ms).map(|(time, date)| Moment {
+            time: Timestamp::from_millis(time),
+            date: Timestamp::from_millis(date),
+        });
+        Some((ClockSample { node, wall, moment }.plus(trip / 2), received_at))
     }
 }

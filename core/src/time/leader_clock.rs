@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Timestamp;
+use super::{Moment, Timestamp};
 use crate::id::NodeId;
 
 /// A voter's wall clock, as estimated for the moment of sampling (half the round trip added).
@@ -13,21 +13,23 @@ pub struct ClockSample {
     pub node: NodeId,
     /// Its time.
     pub wall: Timestamp,
-    /// Its hub time, if it is another node whose clock has settled. Nodes before 0.5 do not report it.
-    pub hub_time: Option<Timestamp>,
+    /// Its hub time and date, if it is another node whose clock has settled. Nodes before 0.5 do not report them.
+    pub moment: Option<Moment>,
 }
 
 impl ClockSample {
     /// A sample of the wall clock alone.
     #[must_use]
     pub const fn new(node: NodeId, wall: Timestamp) -> Self {
-        Self { node, wall, hub_time: None }
+        Self { node, wall, moment: None }
     }
 
     /// The estimate for a moment that is `elapsed` later.
     #[must_use]
     pub fn plus(self, elapsed: Duration) -> Self {
-        Self { wall: self.wall.plus(elapsed), hub_time: self.hub_time.map(|time| time.plus(elapsed)), ..self }
+        let later =
+            |moment: Moment| Moment { time: moment.time.plus(elapsed), date: moment.date.plus(elapsed) };
+        Self { node: self.node, wall: self.wall.plus(elapsed), moment: self.moment.map(later) }
     }
 }
 
@@ -77,7 +79,7 @@ impl LeaderClock {
     pub fn start(samples: &[ClockSample], floor: Timestamp, since_boot: Duration) -> Self {
         // A running node knows the time. Without one, the cluster may have been down for any time, but a clock that is behind
         // the state is probably slow.
-        let running = samples.iter().filter_map(|sample| sample.hub_time).min();
+        let running = samples.iter().filter_map(|sample| sample.moment).map(|moment| moment.time).min();
         let walls = samples.iter().map(|sample| sample.wall);
         let slowest_plausible = walls.filter(|wall| floor.since(*wall) <= Self::TOLERANCE).min();
         let expected = running.or(slowest_plausible).unwrap_or(floor);
@@ -133,7 +135,8 @@ impl LeaderClock {
 
 /// Returns the median of the clocks that are within tolerance of the overall median, and the other clocks. A clock that cannot be
 /// right counts only if no other one can be.
-fn split_outliers(samples: &[ClockSample], expected: Timestamp) -> (Option<Timestamp>, Vec<SkewedClock>) {
+fn split_outliers(samples: &[ClockSample], hub_time: Timestamp) -> (Option<Timestamp>, Vec<SkewedClock>) {
+    let expected = expected_wall(samples, hub_time);
     let walls = || samples.iter().map(|sample| sample.wall);
     let possible = walls().filter(|wall| *wall >= Timestamp::EARLIEST_NOW);
     let Some(middle) = median(possible, expected).or_else(|| median(walls(), expected)) else {
@@ -144,6 +147,13 @@ fn split_outliers(samples: &[ClockSample], expected: Timestamp) -> (Option<Times
     let off = samples.iter().filter(|sample| !agree(sample.wall, middle));
     let off = off.map(|sample| SkewedClock { node: sample.node, millis: millis(sample) }).collect();
     (median(walls().filter(|wall| agree(*wall, middle)), expected), off)
+}
+
+/// What a correct clock shows. If hub time is ahead of all clocks, it says nothing about them, but the date of another node does.
+fn expected_wall(samples: &[ClockSample], hub_time: Timestamp) -> Timestamp {
+    let is_ahead = samples.iter().all(|sample| hub_time.since(sample.wall) > LeaderClock::TOLERANCE);
+    let date = samples.iter().filter_map(|sample| sample.moment).map(|moment| moment.date).min();
+    date.filter(|_| is_ahead).unwrap_or(hub_time)
 }
 
 /// Of two middle clocks, the lower one counts, because hub time can never be set back. The upper one counts if only it agrees with
@@ -180,13 +190,25 @@ mod tests {
     #[test]
     fn a_wrong_clock_at_a_start_loses_against_one_running_node() {
         let hour = |hours: i64| Timestamp::from_millis(1_800_000_000_000 + hours * 3_600_000);
-        let start = |own, hub_time, floor| {
-            let running = ClockSample { node: NodeId(1), wall: hour(0), hub_time: Some(hub_time) };
+        let start = |own, time, floor| {
+            let running =
+                ClockSample { node: NodeId(1), wall: hour(0), moment: Some(Moment { time, date: hour(0) }) };
             let samples = [running, ClockSample::new(NodeId(2), own)];
-            LeaderClock::start(&samples, floor, Duration::ZERO).now(Duration::ZERO)
+            let clock = LeaderClock::start(&samples, floor, Duration::ZERO);
+            assert_eq!(
+                clock.median(&samples, Duration::ZERO),
+                Some(hour(0)),
+                "the date, with a clock at {own}"
+            );
+            clock.now(Duration::ZERO)
         };
 
         assert_eq!(start(hour(720), hour(24), hour(24)), hour(24), "fast, and hub time is ahead of the date");
+        assert_eq!(
+            start(hour(-720), hour(24), hour(24)),
+            hour(24),
+            "slow, and hub time is ahead of the date"
+        );
         assert_eq!(start(hour(-1), hour(0), hour(-2)), hour(0), "slow, but not behind the log");
     }
 

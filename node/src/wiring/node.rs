@@ -34,7 +34,7 @@ use super::groups::{self, GroupControl};
 use super::peers::TransportPeers;
 use super::{api, cache, delivery, gauges, leader_tasks, span_export, transactions};
 use crate::address::{self, AdvertisedAddrs, Listeners};
-use crate::admission::{Admission, NodeAddrs};
+use crate::admission::Admission;
 use crate::backup::{BackupPorts, BackupSource};
 use crate::bootstrap::init::{init_cluster, is_alone};
 use crate::bootstrap::quorum;
@@ -138,7 +138,7 @@ impl Node {
         }
         folder.create_folders()?;
         let groups = groups::open(&context, &folder, &transport, database, cleanup).await?;
-        set_clock(&context, endpoints.node_id, &peers, &membership.nodes).await;
+        set_clock(&context, endpoints.node_id, &peers).await;
         membership.check(groups.view.view().members.len())?;
         init_cluster(&groups, &identity, &advertised).await?;
         let identity = first_start::finish(&context, &groups, identity, &folder.identity_writer()).await?;
@@ -348,11 +348,10 @@ fn stop_if_removed(context: &NodeContext, transport: &Transport) {
 }
 
 /// Sets hub time before the node serves anything. A node whose wall clock is wrong uses the median of the others. The logs must be
-/// open: their time shows which of two clocks is slow. No node waits here for a better clock, because the others may need its vote;
-/// a node that is alone waits later ([`wait_for_date`]).
-async fn set_clock(context: &NodeContext, me: NodeId, peers: &Peers, nodes: &NodeAddrs) {
-    let others: Vec<NodeId> = nodes.iter().map(|(node, _)| *node).filter(|node| *node != me).collect();
-    let mut samples = peers.sample_clocks_of(others, CLOCK_SAMPLE_TIMEOUT).await;
+/// open: they name the other nodes, and their time shows which of two clocks is slow. No node waits here for a better clock, because
+/// the others may need its vote; a node that is alone waits later ([`wait_for_date`]).
+async fn set_clock(context: &NodeContext, me: NodeId, peers: &Peers) {
+    let mut samples = peers.sample_all_clocks(CLOCK_SAMPLE_TIMEOUT).await;
     let wall = context.clock.wall();
     if let Some(reason) = implausible_clock(wall) {
         warn!("[{}] {reason}", code::CLOCK);

@@ -255,10 +255,13 @@ impl Hub for PeerService {
 
     async fn wall_clock(&self, request: Request<pb::WallClockRequest>) -> Result<pb::WallClockReply, Status> {
         Self::require_member(&request)?;
+
         let clock = &self.transport.clock;
+        let moment = clock.is_settled().then(|| clock.moment());
         Ok(pb::WallClockReply {
             wall_ms: clock.wall().as_millis(),
-            hub_time_ms: clock.is_settled().then(|| clock.now().as_millis()),
+            hub_time_ms: moment.map(|moment| moment.time.as_millis()),
+            date_ms: moment.map(|moment| moment.date.as_millis()),
         })
     }
 

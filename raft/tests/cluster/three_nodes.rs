@@ -99,7 +99,8 @@ async fn a_silent_node_does_not_make_the_clocks_of_the_others_seem_slow() {
     // An estimate is off by at most half of its round trip.
     assert_eq!(samples.len(), 1);
     assert!(samples[0].wall >= began.plus(limit / 3), "{samples:?} after a round that began at {began}");
-    assert!(samples[0].hub_time >= Some(began.plus(limit / 3)), "{samples:?}");
+    let moment = samples[0].moment.unwrap();
+    assert!(moment.time.min(moment.date) >= began.plus(limit / 3), "{moment:?}");
     stop_all(nodes).await;
 }
 

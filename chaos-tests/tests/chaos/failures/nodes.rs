@@ -1,13 +1,13 @@
-//! Nodes whose disk hangs, that are cut off, or that are far apart.
+//! Nodes whose disk hangs, whose clock is wrong, that are cut off, or that are far apart.
 
 use std::time::Duration;
 
-use hub_chaos_tests::cluster::Cluster;
+use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
 use hub_chaos_tests::node::Node;
 use hub_chaos_tests::proxy::FaultProxy;
-use hub_chaos_tests::scenario;
 use hub_chaos_tests::shim::{self, Fault};
 use hub_chaos_tests::test_dir::TestDir;
+use hub_chaos_tests::{scenario, wait};
 
 use super::{Harness, message};
 
@@ -67,6 +67,28 @@ fn a_leader_whose_disk_hangs_is_replaced_unready_and_named() -> anyhow::Result<(
         disk.clear_fault(Fault::Hang)?;
         hub.cluster.ready().await?;
         hub.reaches(sick, &sent, "delivered").await.map(drop)
+    })
+}
+
+#[test]
+fn a_node_that_starts_with_a_fast_clock_and_no_leader_issues_no_ids_from_the_future() -> anyhow::Result<()> {
+    scenario::run_concurrently("fast-clock", async |dir| {
+        let mut hub = Harness::start(dir, 3, &[]).await?;
+        let fast = hub.cluster.control_leader().await?;
+        let (down, running) = ((fast + 1) % 3, (fast + 2) % 3);
+        hub.cluster.kill(down).await?;
+        hub.cluster.kill(fast).await?;
+
+        hub.cluster.nodes[fast].disk().step_clock(30 * 24 * 3600)?;
+        hub.cluster.restart(fast).await?;
+        let first = hub.delivers(fast).await?;
+        hub.finding(fast, "HUB-2011").await?;
+
+        // Ids sort by their time, on which two nodes agree only roughly.
+        wait::until("the running node issues a later id", READY_TIMEOUT, async || {
+            Ok((hub.delivers(running).await? > first).then_some(()))
+        })
+        .await
     })
 }
 

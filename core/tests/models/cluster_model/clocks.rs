@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hub_core::id::NodeId;
-use hub_core::time::{ClockSample, LeaderClock, Timestamp};
+use hub_core::time::{ClockSample, LeaderClock, Moment, Timestamp};
 
 use super::model::{TICK, World};
 
@@ -41,7 +41,7 @@ impl World {
         let voters = self.folder(at).map(|folder| folder.group().1).unwrap_or_default();
         let others = voters.iter().filter_map(|voter| self.reach(at, *voter)).filter(|other| *other != at);
         let ask = |other| ClockSample {
-            hub_time: self.is_settled(other).then(|| self.now(other)),
+            moment: self.is_settled(other).then(|| Moment::without_offset(self.now(other))),
             ..self.sample(other)
         };
         others.map(ask).chain([self.sample(at)]).collect()
