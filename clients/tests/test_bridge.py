@@ -337,14 +337,18 @@ def test_a_route_starts_once_its_lossy_queue_is_replaced(server, broker, start, 
         assert "cannot check" not in bridge.output()
 
 
-def test_a_queue_is_consumed_although_its_long_name_makes_the_broker_fail_the_check(
+def test_a_queue_whose_long_name_breaks_the_check_is_consumed_only_if_the_route_skips_it(
     server, broker, start, target
 ):
     queue = broker.queue(name="я" * 60)
     broker.publish(queue, "1", type="t")
 
     with start(server.env, to_hub(queue, target)) as bridge:
-        bridge.expect("warning: .*cannot check.*INTERNAL_ERROR")
+        bridge.expect("retrying: cannot check.*skip_queue_check.*INTERNAL_ERROR")
+        assert not bridge.is_ready()
+        assert broker.state(queue).message_count == 1
+
+    with start(server.env, to_hub(queue, target, skip_queue_check=True)):
         assert receive_contents(target, 1) == [1]
 
 
@@ -361,14 +365,25 @@ def test_the_check_does_not_recreate_a_deleted_queue(server, broker, start, queu
         assert "cannot check" not in bridge.output()
 
 
-def test_without_permission_to_check_a_route_warns_and_stops_at_the_first_message_of_a_stream(
-    server, broker, start, target
+def test_without_permission_to_check_a_queue_is_consumed_only_if_the_route_skips_the_check(
+    server, broker, start, queue, target
 ):
-    stream = broker.queue("stream")
     env = server.env | {"MESSAGE_HUB_BRIDGE_BROKER": broker.restricted_url(r"\.errors$")}
+    broker.publish(queue, "1")
 
-    with start(env, to_hub(stream, target)) as bridge:
-        bridge.expect("warning: .*cannot check.*ACCESS_REFUSED")
+    with start(env, to_hub(queue, target)) as bridge:
+        bridge.expect("retrying: cannot check.*skip_queue_check.*ACCESS_REFUSED")
+        assert not bridge.is_ready()
+        assert broker.state(queue).consumer_count == 0
+
+    with start(env, to_hub(queue, target, skip_queue_check=True)):
+        assert receive_contents(target, 1) == [1]
+
+
+def test_a_route_that_skips_the_check_stops_at_the_first_message_of_a_stream(server, broker, start, target):
+    stream = broker.queue("stream")
+
+    with start(server.env, to_hub(stream, target, skip_queue_check=True)) as bridge:
         until(bridge.is_ready)
         broker.publish(stream, "1")
         bridge.expect("stopped: .*stream")

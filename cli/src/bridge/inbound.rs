@@ -113,17 +113,19 @@ impl Inbound<'_> {
     }
 
     async fn check_queue(&self, session: &Session) -> Result<(), RouteError> {
+        if self.route.skip_queue_check {
+            return Ok(());
+        }
+
         match self.supervisor.bridge.broker.check_queue(&self.route.queue).await? {
-            QueueVerdict::Suitable => {}
-            QueueVerdict::Lossy(reason) => return Err(RouteError::LossyQueue(reason)),
-            // The permission to configure a queue includes deleting it, so the bridge does not demand it.
+            QueueVerdict::Suitable => Ok(()),
+            QueueVerdict::Lossy(reason) => Err(RouteError::LossyQueue(reason)),
             QueueVerdict::Unknown(refusal) => {
                 // The broker also refuses the check of a queue that was deleted meanwhile.
                 session.consumer_count(&self.route.queue).await?;
-                self.supervisor.monitor.record_unchecked_queue(&refusal);
+                Err(RouteError::UncheckedQueue(refusal))
             }
         }
-        Ok(())
     }
 
     /// Waits until a dry run shows that the hub knows the token and the target.

@@ -20,7 +20,6 @@ pub(super) struct RouteMonitor {
     refused: IntCounter,
     without_id: IntCounter,
     next_refusal_log: Cell<Instant>,
-    has_logged_unchecked_queue: Cell<bool>,
 }
 
 impl RouteMonitor {
@@ -45,7 +44,6 @@ impl RouteMonitor {
                 "Messages from the queue that have no message_id.",
             )?,
             next_refusal_log: Cell::new(source::instant()),
-            has_logged_unchecked_queue: Cell::new(false),
             name,
         })
     }
@@ -57,15 +55,6 @@ impl RouteMonitor {
         if now >= self.next_refusal_log.get() {
             self.next_refusal_log.set(now + REFUSAL_LOG_INTERVAL);
             output::note(&output::one_line(&format!("warning: {}: {what}", self.name)));
-        }
-    }
-
-    pub(super) fn record_unchecked_queue(&self, refusal: &str) {
-        if !self.has_logged_unchecked_queue.replace(true) {
-            output::note(&output::one_line(&format!(
-                "warning: {}: cannot check whether the queue would lose messages at a restart of the bridge: {refusal}",
-                self.name
-            )));
         }
     }
 

@@ -31,6 +31,8 @@ pub(super) struct InboundRoute {
     pub(super) error_queue: ShortText,
     /// Of the bridges of a route with ordering keys, only the one that has declared this queue consumes.
     pub(super) lock_queue: ShortText,
+    /// Whether the route consumes its queue without checking that it loses no messages.
+    pub(super) skip_queue_check: bool,
 }
 
 #[derive(Deserialize)]
@@ -41,6 +43,8 @@ struct InboundEntry {
     topic: Option<ServiceName>,
     ordering_key_header: Option<String>,
     error_queue: Option<ShortText>,
+    #[serde(default)]
+    skip_queue_check: bool,
 }
 
 /// From a pull service to an exchange.
@@ -57,7 +61,8 @@ impl TryFrom<InboundEntry> for InboundRoute {
     type Error = String;
 
     fn try_from(entry: InboundEntry) -> Result<Self, String> {
-        let InboundEntry { queue, service, topic, ordering_key_header, error_queue } = entry;
+        let InboundEntry { queue, service, topic, ordering_key_header, error_queue, skip_queue_check } =
+            entry;
         let is_topic = topic.is_some();
         let target = service.xor(topic).ok_or("needs either `service` or `topic`")?;
 
@@ -72,7 +77,7 @@ impl TryFrom<InboundEntry> for InboundRoute {
         {
             return Err("the name of a queue or a header cannot be empty".to_owned());
         }
-        Ok(Self { queue, target, is_topic, ordering_key_header, error_queue, lock_queue })
+        Ok(Self { queue, target, is_topic, ordering_key_header, error_queue, lock_queue, skip_queue_check })
     }
 }
 

@@ -31,6 +31,11 @@ pub(super) enum RouteError {
     OtherConsumer,
     #[error(transparent)]
     LossyQueue(LossyQueue),
+    #[error(
+        "cannot check whether the queue would lose messages. If it is not auto-delete, not a stream, and has no delivery limit \
+         of 0, set `skip_queue_check: true` on the route. The broker responded: {0}"
+    )]
+    UncheckedQueue(String),
     #[error("the error queue takes no message")]
     ErrorQueue(#[source] NotPublished),
     #[error(transparent)]
@@ -112,7 +117,7 @@ impl Supervisor<'_> {
                 self.sleep(DEFAULT_BACKOFF).await?;
             },
             RouteError::Broker(error) if error.is_channel_error() => REFUSAL_BACKOFF,
-            RouteError::LossyQueue(_) => REFUSAL_BACKOFF,
+            RouteError::LossyQueue(_) | RouteError::UncheckedQueue(_) => REFUSAL_BACKOFF,
             _ => DEFAULT_BACKOFF,
         };
 

@@ -24,7 +24,7 @@ pub enum LossyQueue {
     /// It drops each message that is requeued.
     #[error(
         "the queue has an x-delivery-limit of 0, so a restart of the bridge would drop messages: use a queue with a higher limit, \
-         or with the argument x-dead-letter-exchange (the bridge cannot see policies)"
+         or with the argument x-dead-letter-exchange. If a policy gives it one, set `skip_queue_check: true` on the route"
     )]
     NoRedelivery,
     /// It does not remember what was acked.

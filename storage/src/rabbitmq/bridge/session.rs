@@ -52,7 +52,7 @@ impl Endpoint {
         };
 
         match check.await {
-            // These would recur, and keep a working queue from being consumed.
+            // These would recur, so a retry does not help.
             Err(error)
                 if error.is_internal_error() || error.is_unreadable() || matches!(error, Error::Limit(_)) =>
             {
