@@ -295,6 +295,12 @@ impl From<AcceptRefusal> for Problem {
     }
 }
 
+/// The problem when a node needs a leader to confirm its clock.
+pub(crate) fn unconfirmed_clock() -> Problem {
+    let detail = "no leader with a majority was found, and this node's clock is not confirmed yet; nothing was changed";
+    Problem::new(code::NO_LEADER, detail).retry_after(RETRY_AFTER)
+}
+
 /// The problem when no leader was found in time, or there cannot be one.
 pub(crate) fn no_leader() -> Problem {
     Problem::new(code::NO_LEADER, "no leader with a majority was found; nothing was changed")

@@ -1,6 +1,7 @@
 //! The layers around all routes, from outside to inside: CORS, compression, `handle_request` (the limit on requests in flight,
-//! tracing, panics, problems, metrics and the log), `If-None-Match`, and wall-clock dates.
+//! tracing, panics, problems, metrics and the log), the check of the clock, `If-None-Match`, and wall-clock dates.
 
+mod clock;
 mod compression;
 mod not_modified;
 mod page;
@@ -23,6 +24,7 @@ use hub_core::time::with_dates;
 use tower::util::MapRequestLayer;
 use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
+use self::clock::require_confirmed_clock;
 pub(crate) use self::not_modified::SkipNotModified;
 use self::not_modified::handle_if_none_match;
 pub(crate) use self::page::with_page_context;
@@ -138,7 +140,14 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
     let within_limit = in_flight.as_ref().is_none_or(|(_, within_limit)| *within_limit);
     let response = if has_invalid_host(&request) {
         Problem::new(code::BAD_REQUEST, "an HTTP/1.1 request needs one `Host` header").into_response()
-    } else if within_limit || context.is_never_shed() {
+    } else if !within_limit && !context.is_never_shed() {
+        hub.metrics.rejected("in_flight");
+        Problem::new(code::OVERLOADED, "too many requests are in flight on this node")
+            .retry_after(Duration::from_secs(1))
+            .into_response()
+    } else if let Err(problem) = require_confirmed_clock(&hub, &context.method, context.route()).await {
+        problem.into_response()
+    } else {
         let handler = handle_if_none_match(request, |request| with_wall_clock_dates(&hub, request, next));
         AssertUnwindSafe(handler).catch_unwind().await.unwrap_or_else(|panic| {
             tracing::error!(
@@ -148,11 +157,6 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
             );
             Problem::internal().into_response()
         })
-    } else {
-        hub.metrics.rejected("in_flight");
-        Problem::new(code::OVERLOADED, "too many requests are in flight on this node")
-            .retry_after(Duration::from_secs(1))
-            .into_response()
     };
     finish_response(&hub, &context, response)
 }

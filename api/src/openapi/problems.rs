@@ -41,7 +41,8 @@ const NO_BODY: &[Code] = &[code::INVALID_FIELDS, code::NOT_BUILT, code::TOO_LARG
 /// Reads of the store.
 const STORE: &[Code] = &[code::STORE_UNAVAILABLE];
 /// Writes of the store.
-const STORE_WRITE: &[Code] = &[code::STORE_UNAVAILABLE, code::DISK_LOW, code::UNKNOWN_OUTCOME];
+const STORE_WRITE: &[Code] =
+    &[code::STORE_UNAVAILABLE, code::DISK_LOW, code::UNKNOWN_OUTCOME, code::NO_LEADER];
 /// New messages.
 const SEND: &[Code] = &[
     code::UNKNOWN_TARGET,

@@ -23,6 +23,10 @@ pub trait Clock: Send + Sync + 'static {
     fn is_settled(&self) -> bool {
         true
     }
+    /// Whether the time has settled, or agrees with the database's clock. Until then, the node must not date anything by it.
+    fn is_confirmed(&self) -> bool {
+        self.is_settled()
+    }
     /// Sets the time by the wall clocks of the voters, this node's included. From then on, other nodes rely on it.
     fn settle(&self, _samples: &[ClockSample]) {}
 }

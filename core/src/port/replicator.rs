@@ -87,7 +87,8 @@ pub trait Replicator<C: Command, R: Reply>: Send + Sync + 'static {
         deadline: Instant,
     ) -> Result<Vec<Committed<R>>, ProposeError>;
 
-    /// After `Ok(index)` the local state holds everything that was acknowledged anywhere before the call.
+    /// After `Ok(index)` the local state holds everything that was acknowledged anywhere before the call, and this node's clock
+    /// has settled.
     async fn read_barrier(&self, deadline: Instant) -> Result<u64, ReadError>;
 
     /// The current leadership.

@@ -1,10 +1,13 @@
 //! The state of the message database. The start brings the database up to date, and waits while it does not answer. From then
-//! on, the node polls it for `/readyz`.
+//! on, the node polls it for `/readyz`. If no other node has confirmed this node's clock, the database's clock can.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hub_core::port::{Check, CheckStatus, Clock, MessageStore as _, StoreError};
+use hub_core::error::code;
+use hub_core::port::{Check, CheckStatus, Clock as _, MessageStore as _, StoreError};
+use hub_core::time::LeaderClock;
+use hub_node_workers::clock::HubClock;
 use hub_storage::ServerUrl;
 use hub_storage::postgres::{PreparedDatabase, Store, prepare};
 use tokio::sync::watch;
@@ -43,6 +46,8 @@ enum DatabaseStatus {
     Unreachable(String),
     /// It answers, but refuses even a read until an operator changes something.
     Refusing(String),
+    /// Its clock is this far from this node's, and no other node has shown which one is right.
+    ClockSkew(Duration),
 }
 
 impl DatabaseStatus {
@@ -62,6 +67,15 @@ impl DatabaseStatus {
                 format!("PostgreSQL {version} takes no writes: it is a standby, or was made read-only"),
             ),
             Self::Refusing(reason) => (CheckStatus::Failing, reason.clone()),
+            Self::ClockSkew(skew) => (
+                CheckStatus::Failing,
+                format!(
+                    "[{}] this node has reached no other, and its clock is {} s from PostgreSQL's: correct the wrong clock, or \
+                     start another node",
+                    code::CLOCK,
+                    skew.as_secs()
+                ),
+            ),
             Self::Unreachable(reason) => {
                 (CheckStatus::Failing, format!("PostgreSQL does not answer, or cannot be used: {reason}"))
             }
@@ -86,7 +100,7 @@ impl DatabaseBinding {
 
 /// The database that stores the messages of this node.
 pub(crate) struct Database {
-    clock: Arc<dyn Clock>,
+    clock: Arc<HubClock>,
     url: ServerUrl,
     binding: DatabaseBinding,
     /// The id of the database, for the other nodes.
@@ -110,7 +124,7 @@ impl Database {
         let settings = &context.config.postgres;
         let Some(url) = &settings.url else { return Ok(None) };
         let mut database = Self {
-            clock: context.dyn_clock(),
+            clock: Arc::clone(&context.clock),
             url: url_of(url),
             binding: DatabaseBinding { pin: folder.database_pin(), accepted: settings.accept_database },
             id: Arc::clone(&context.database_id),
@@ -182,15 +196,32 @@ impl Database {
         if let Some(why) = store.write_problem() {
             return DatabaseStatus::WritesBlocked(version, why);
         }
-        match store.is_writable(self.clock.instant() + PING_TIMEOUT).await {
-            Ok(true) => match store.warning() {
-                Some(why) => DatabaseStatus::Warning(version, why),
-                None => DatabaseStatus::Available(version),
-            },
-            Ok(false) => DatabaseStatus::ReadOnly(version),
+        match self.query_status(store, version).await {
+            Ok(status) => status,
             Err(StoreError::Unavailable { reason, retryable: false }) => DatabaseStatus::Refusing(reason),
             Err(error) => DatabaseStatus::Unreachable(error.to_string()),
         }
+    }
+
+    async fn query_status(&self, store: &Store, version: String) -> Result<DatabaseStatus, StoreError> {
+        if !store.is_writable(self.clock.instant() + PING_TIMEOUT).await? {
+            return Ok(DatabaseStatus::ReadOnly(version));
+        }
+
+        if !self.clock.is_confirmed() {
+            let server_time = store.server_time(self.clock.instant() + PING_TIMEOUT).await?;
+            let date = self.clock.moment().date;
+            let skew = server_time.since(date).max(date.since(server_time));
+            if skew > LeaderClock::TOLERANCE {
+                return Ok(DatabaseStatus::ClockSkew(skew));
+            }
+            self.clock.confirm();
+        }
+
+        Ok(match store.warning() {
+            Some(why) => DatabaseStatus::Warning(version, why),
+            None => DatabaseStatus::Available(version),
+        })
     }
 
     async fn wait_until_prepared(&self) -> Result<String, CodedError> {
@@ -214,7 +245,7 @@ impl Database {
         let check = status.check();
         match (before, check.status) {
             (CheckStatus::Ok | CheckStatus::Degraded, CheckStatus::Failing) => {
-                warn!(reason = check.detail, "messages are refused until the database is back")
+                warn!(reason = check.detail, "messages are refused until the database can be used")
             }
             (CheckStatus::Failing, CheckStatus::Ok | CheckStatus::Degraded) => {
                 info!(found = check.detail, "messages are accepted again")

@@ -69,7 +69,10 @@ pub(crate) async fn open(
     let mut options = options(context, url);
     options.scheduled_limit = context.scheduled_limit(state.clone());
     let (service, store) = options.build(ports).map_err(coded_error)?;
+    let clock = Arc::clone(&context.clock);
     context.tasks.spawn_once(task("message_store", OnCancel::Finish), |tokens| async move {
+        // This starts the deliveries. With a wrong date in their signatures, targets would reject them.
+        tokens.soft.run_until_cancelled(clock.confirmed()).await;
         Box::pin(service.run(tokens.soft)).await;
         Ok(())
     });

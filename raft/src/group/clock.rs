@@ -14,7 +14,7 @@ use crate::Peers;
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<M: StateMachine> Core<M> {
-    /// Whether this leader may stamp entries. If it reached no other node when it started, it compares clocks with the voters first.
+    /// Whether this node's time has settled. If it reached no other node when it started, it compares clocks with the voters first.
     pub(super) async fn settle_clock(&self) -> bool {
         if self.clock.is_settled() {
             return true;
@@ -26,7 +26,7 @@ impl<M: StateMachine> Core<M> {
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().voter_ids().map(NodeId).filter(|id| *id != node).collect()
         };
-        let is_only_voter = others.is_empty();
+        let is_only_voter = others.is_empty() && self.leading().is_some();
 
         let mut samples = Peers::new(&self.transport).sample_clocks_of(others, SAMPLE_TIMEOUT).await;
         if samples.is_empty() && !is_only_voter {

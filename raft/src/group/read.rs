@@ -113,18 +113,24 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    /// Waits until this node's state includes everything acknowledged by any node before the call.
+    /// Waits until this node's state includes everything acknowledged by any node before the call, and its clock has settled.
     pub(super) async fn barrier(self: &Arc<Self>, deadline: Instant) -> Result<u64, ReadError> {
         if self.is_stopped() {
             return Err(ReadError::Stopped);
         }
+
         let index = self.read_index(deadline).await?;
-        let mut applied = self.applied.clone();
-        let reached = applied.wait_for(|id| id.as_ref().is_some_and(|id| id.index() >= index));
-        match tokio::time::timeout_at(deadline.into(), reached).await {
-            Ok(Ok(_)) => Ok(index),
-            Ok(Err(_)) => Err(ReadError::Stopped),
-            Err(_) => Err(ReadError::Behind),
-        }
+        let catch_up = async {
+            let mut applied = self.applied.clone();
+            let reached = applied.wait_for(|id| id.as_ref().is_some_and(|id| id.index() >= index));
+            reached.await.map_err(|_| ReadError::Stopped)?;
+
+            // Readers compare the state's times with this node's.
+            while !self.settle_clock().await {
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+            Ok(index)
+        };
+        tokio::time::timeout_at(deadline.into(), catch_up).await.unwrap_or(Err(ReadError::Behind))
     }
 }

@@ -25,7 +25,7 @@ use super::inner::Inner;
 use super::setup::PARTITION_RIGHTS_HINT;
 use super::{
     accept, archive, backlog, claim, commands, dead_letter_groups, dead_letter_retention, erasure, expedite,
-    held, list, markers, record, settle, sweep,
+    held, list, markers, record, row, settle, sweep,
 };
 use crate::queue_reader::QueueReader;
 use crate::rabbitmq::{OutboxStore, RowClaimRequest};
@@ -69,6 +69,22 @@ impl Store {
             None => inner.reads.is_writable(deadline).await,
         };
         writable.map_err(PgError::into_read_error)
+    }
+
+    /// Reads the server's clock.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`]: it does not answer before `deadline`.
+    pub async fn server_time(&self, deadline: Instant) -> Result<Timestamp, StoreError> {
+        let read = async {
+            let query = || sqlx::query("SELECT hub_millis(hub_now()) AS now");
+            let rows = self.inner.reads.read("reading the clock", deadline, query).await?;
+            row::time(
+                rows.first().ok_or_else(|| PgError::Corrupt("the server reports no time".to_owned()))?,
+                "now",
+            )
+        };
+        read.await.map_err(PgError::into_read_error)
     }
 }
 

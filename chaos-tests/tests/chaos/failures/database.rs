@@ -106,6 +106,35 @@ fn without_a_majority_postgres_carries_messages_while_publications_wait() -> any
 }
 
 #[test]
+fn a_node_that_starts_alone_with_a_fast_clock_waits_until_it_agrees_with_postgres() -> anyhow::Result<()> {
+    scenario::run_concurrently("postgres-clock", async |dir| {
+        let postgres = Server::launch(Kind::Postgres).await?;
+        let mut hub = Harness::start(dir, 3, &[("DATABASE_URL", postgres.url())]).await?;
+        hub.delivers(0).await?;
+        hub.cluster.kill(1).await?;
+        hub.cluster.kill(2).await?;
+        let mut delayed = message();
+        delayed["delay_seconds"] = json!(5);
+        let accepted = hub.api(0)?.post("/messages", &delayed).await?;
+        let waiting = accepted.text("id")?;
+        hub.cluster.kill(0).await?;
+
+        hub.cluster.nodes[0].disk().step_clock(600)?;
+        hub.cluster.restart(0).await?;
+        hub.readiness_says(0, 503, "s from PostgreSQL's").await?;
+        hub.refuses(0, "/messages", &message()).await?;
+        // The message is due by the end of this time.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        anyhow::ensure!(hub.receiver.arrived(waiting) == 0, "the node has delivered with a wrong date");
+
+        hub.cluster.nodes[0].disk().step_clock(0)?;
+        hub.readiness_says(0, 200, "majority").await?;
+        hub.reaches(0, &format!("/messages/{waiting}"), "delivered").await?;
+        hub.delivers(0).await.map(drop)
+    })
+}
+
+#[test]
 fn an_old_primary_that_starts_again_gets_no_message_until_an_operator_accepts_it() -> anyhow::Result<()> {
     scenario::run_concurrently("old-primary", async |dir| {
         let postgres =

@@ -62,6 +62,18 @@ impl Harness {
         Ok(format!("/messages/{id}"))
     }
 
+    /// Demands that the clock of the node `fast` is reported as wrong, and that its ids do not show it.
+    async fn issues_no_ids_from_the_future(&self, fast: usize, correct: usize) -> anyhow::Result<()> {
+        let first = self.delivers(fast).await?;
+        self.finding(fast, "HUB-2011").await?;
+
+        // Ids sort by their time, on which two nodes agree only roughly.
+        wait::until("the node with the correct clock issues a later id", READY_TIMEOUT, async || {
+            Ok((self.delivers(correct).await? > first).then_some(()))
+        })
+        .await
+    }
+
     /// Waits until a new saga has completed, which is the leader's work.
     async fn completes_a_saga(&self, node: usize) -> anyhow::Result<()> {
         let started = self.api(node)?.post("/sagas", &saga(TARGETS[0])).await?;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use hub_chaos_tests::cluster::{Cluster, READY_TIMEOUT};
+use hub_chaos_tests::cluster::Cluster;
 use hub_chaos_tests::node::Node;
 use hub_chaos_tests::proxy::FaultProxy;
+use hub_chaos_tests::scenario;
 use hub_chaos_tests::shim::{self, Fault};
 use hub_chaos_tests::test_dir::TestDir;
-use hub_chaos_tests::{scenario, wait};
 
 use super::{Harness, message};
 
@@ -81,14 +81,22 @@ fn a_node_that_starts_with_a_fast_clock_and_no_leader_issues_no_ids_from_the_fut
 
         hub.cluster.nodes[fast].disk().step_clock(30 * 24 * 3600)?;
         hub.cluster.restart(fast).await?;
-        let first = hub.delivers(fast).await?;
-        hub.finding(fast, "HUB-2011").await?;
+        hub.issues_no_ids_from_the_future(fast, running).await
+    })
+}
 
-        // Ids sort by their time, on which two nodes agree only roughly.
-        wait::until("the running node issues a later id", READY_TIMEOUT, async || {
-            Ok((hub.delivers(running).await? > first).then_some(()))
-        })
-        .await
+#[test]
+fn sends_to_a_node_that_starts_alone_with_a_fast_clock_do_not_move_its_ids_ahead() -> anyhow::Result<()> {
+    scenario::run_concurrently("fast-clock-alone", async |dir| {
+        let mut hub = Harness::start(dir, 3, &[]).await?;
+        hub.cluster.kill_all().await?;
+
+        hub.cluster.nodes[0].disk().step_clock(600)?;
+        hub.cluster.restart(0).await?;
+        hub.refuses(0, "/messages", &message()).await?;
+
+        hub.cluster.restart(1).await?;
+        hub.issues_no_ids_from_the_future(0, 1).await
     })
 }
 

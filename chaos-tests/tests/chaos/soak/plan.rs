@@ -105,10 +105,10 @@ impl Plan {
         for round in 0..rounds {
             let spares_first_node = round >= (rounds / 2).max(1);
             for kinds in combinations(&mut rng, store, spares_first_node) {
-                episodes.push(Episode::new(&mut rng, &kinds, store, length, spares_first_node));
+                episodes.push(Episode::new(&mut rng, &kinds, length, spares_first_node));
             }
             for kind in store.long_faults() {
-                let episode = Episode::new(&mut rng, &[*kind], store, length, spares_first_node);
+                let episode = Episode::new(&mut rng, &[*kind], length, spares_first_node);
                 episodes.push(Episode { overlap: LONG_FAULT, ..episode });
             }
         }
@@ -172,13 +172,7 @@ fn deck(rng: &mut SmallRng, kinds: &[FaultKind], size: usize) -> Vec<Option<Faul
 }
 
 impl Episode {
-    fn new(
-        rng: &mut SmallRng,
-        kinds: &[FaultKind],
-        store: Store,
-        length: Duration,
-        spares_first_node: bool,
-    ) -> Self {
+    fn new(rng: &mut SmallRng, kinds: &[FaultKind], length: Duration, spares_first_node: bool) -> Self {
         let fault = |kind: &FaultKind| Fault {
             kind: *kind,
             victim: match rng.random_range(0..5) {
@@ -197,15 +191,6 @@ impl Episode {
         // A node that is cut off may write nothing, and so not notice a full disk. And a node that starts needs its servers.
         if kinds.iter().any(|kind| *kind == FullDisk || SERVER_FAULTS.contains(kind)) {
             endings.sort_by_key(|index| NODE_FAULTS.contains(&kinds[*index]));
-        }
-
-        // With PostgreSQL, a node that reaches no other still accepts messages. If it has just started, it has only its own clock.
-        let clock = endings.iter().position(|index| kinds[*index] == ClockStep);
-        let node = endings.iter().position(|index| NODE_FAULTS.contains(&kinds[*index]));
-        if let Some((clock, node)) = clock.zip(node).filter(|(clock, node)| clock > node)
-            && store == Store::Servers
-        {
-            endings.swap(clock, node);
         }
 
         // Some outlast the claims and leases of the nodes that they hit.

@@ -10,6 +10,7 @@ use hub_core::id::NodeId;
 use hub_core::port::Clock;
 use hub_core::time::{CalendarOffset, ClockSample, LeaderClock, Moment, SkewedClock, Timestamp};
 use parking_lot::Mutex;
+use tokio::sync::SetOnce;
 
 use super::source::{SystemTimeSource, TimeSource};
 
@@ -19,9 +20,10 @@ pub struct HubClock {
     time: ArcSwap<ClockState>,
     /// Serialises changes of `time`.
     write_lock: Mutex<()>,
-    /// Whether this node has written a log entry, or has compared its clock with others. Before that, no other node has seen its
-    /// time.
+    /// Whether this node has compared its clock with others, or is the only voter. Before that, no other node has seen its time.
     settled: AtomicBool,
+    /// See [`Clock::is_confirmed`].
+    confirmed: SetOnce<()>,
     ahead: Mutex<CalendarOffset>,
     /// The newest time of a log, in milliseconds.
     newest_log_time: AtomicI64,
@@ -64,6 +66,7 @@ impl HubClock {
             time: ArcSwap::from_pointee(ClockState::new(time)),
             write_lock: Mutex::new(()),
             settled: AtomicBool::new(false),
+            confirmed: SetOnce::new(),
             ahead: Mutex::new(ahead),
             newest_log_time: AtomicI64::new(i64::MIN),
         }
@@ -74,7 +77,8 @@ impl HubClock {
     /// be set back.
     pub fn reset(&self, samples: &[ClockSample], floor: Timestamp) -> Vec<SkewedClock> {
         // A wall clock that no other confirms may have jumped. If a leader followed it, all nodes would, for good.
-        if self.is_settled() && !LeaderClock::has_majority(samples) {
+        let keeps_time = self.is_settled() || (self.is_confirmed() && samples.len() < 2);
+        if keeps_time && !LeaderClock::has_majority(samples) {
             self.advance_to(floor);
             return self.adjust(samples);
         }
@@ -100,8 +104,25 @@ impl HubClock {
             |before| ClockState { clock: clock.clone(), ..before },
         );
         self.time.store(Arc::new(restarted));
-        self.settled.fetch_or(samples.len() > 1, Ordering::AcqRel);
+        if samples.len() > 1 {
+            self.mark_settled();
+        }
         off
+    }
+
+    fn mark_settled(&self) {
+        self.settled.store(true, Ordering::Release);
+        self.confirm();
+    }
+
+    /// Records that another clock agrees with this node's date.
+    pub fn confirm(&self) {
+        let _already_confirmed = self.confirmed.set(());
+    }
+
+    /// Waits until the time [is confirmed](Clock::is_confirmed).
+    pub async fn confirmed(&self) {
+        self.confirmed.wait().await;
     }
 
     /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far off.
@@ -190,9 +211,13 @@ impl Clock for HubClock {
         self.settled.load(Ordering::Acquire)
     }
 
+    fn is_confirmed(&self) -> bool {
+        self.confirmed.initialized()
+    }
+
     fn settle(&self, samples: &[ClockSample]) {
         self.reset(samples, Timestamp::EPOCH);
-        self.settled.store(true, Ordering::Release);
+        self.mark_settled();
     }
 }
 
@@ -394,6 +419,17 @@ mod tests {
         clock.reset(&samples(&[START + HOUR, START, START]), Timestamp::from_millis(START - 9));
         assert_eq!(clock.now().as_millis(), START);
         assert!(clock.is_settled());
+    }
+
+    #[test]
+    fn a_node_that_reaches_nobody_follows_its_wall_clock_only_until_the_time_is_confirmed() {
+        let clock = HubClock::new(Fake::at(START + HOUR));
+        clock.reset(&samples(&[START]), Timestamp::EPOCH);
+        assert_eq!((clock.now().as_millis(), clock.is_confirmed()), (START, false));
+
+        clock.confirm();
+        clock.reset(&samples(&[START + HOUR]), Timestamp::EPOCH);
+        assert_eq!((clock.now().as_millis(), clock.is_settled()), (START, false));
     }
 
     #[test]
