@@ -132,7 +132,8 @@ impl fmt::Display for Problem {
         if let Some(wait) = self.retry_after_ms {
             write!(f, "\n  try again after {} s", wait.div_ceil(1000))?;
         }
-        if let Some(trace) = &self.trace_id {
+        // A node that is still starting sends an empty one.
+        if let Some(trace) = self.trace_id.as_ref().filter(|trace| !trace.is_empty()) {
             write!(f, "\n  trace id: {trace}")?;
         }
         Ok(())
