@@ -621,6 +621,9 @@ pub struct StatusReply {
     /// Absent before version 0.4, and if a database stores the messages.
     #[prost(message, optional, tag = "10")]
     pub volume: ::core::option::Option<Volume>,
+    /// Its wall clock, in milliseconds since 1970. Absent before version 0.5.
+    #[prost(int64, optional, tag = "11")]
+    pub wall_ms: ::core::option::Option<i64>,
 }
 /// As `history::Volume`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

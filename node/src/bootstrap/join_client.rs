@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hub_core::error::code;
+use hub_core::time::Timestamp;
 use hub_raft::{JoinClient, ProbedNode};
 
 use super::{JoinError, JoinRequest, Joined, PeerClient, PeerState};
@@ -26,6 +27,10 @@ impl PeerClient for RaftJoinClient {
             Ok(ProbedNode { cluster: None, .. }) => PeerState::Fresh,
             Err(_) => PeerState::Unreachable,
         }
+    }
+
+    async fn wall_clock(&self, peer: &str) -> Option<Timestamp> {
+        self.0.probe(peer, PROBE_TIMEOUT).await.ok()?.wall
     }
 
     async fn join(&self, peer: &str, request: &JoinRequest) -> Result<Joined, JoinError> {

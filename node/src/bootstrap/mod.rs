@@ -19,6 +19,7 @@ pub(crate) use hub_core::membership::bootstrap::{
     BootstrapMode, BootstrapState, BootstrapStep, Invitation, PeerState,
 };
 use hub_core::port::Clock;
+use hub_core::time::{LeaderClock, Timestamp};
 use hub_node_workers::clock::implausible_clock;
 use tracing::debug;
 
@@ -83,6 +84,8 @@ pub(crate) enum JoinError {
 pub(crate) trait PeerClient: Send + Sync {
     /// Finds out what runs at an address.
     async fn probe(&self, peer: &str) -> PeerState;
+    /// Reads the wall clock of the node at an address.
+    async fn wall_clock(&self, peer: &str) -> Option<Timestamp>;
     /// Asks to be admitted.
     async fn join(&self, peer: &str, request: &JoinRequest) -> Result<Joined, JoinError>;
     /// Asks a node without a cluster to wait for the one that `founder` founds.
@@ -190,9 +193,8 @@ impl Bootstrapper<'_> {
             let step = next_step(&facts);
             debug!(?facts, ?step, "looking for a cluster");
             match step {
-                // Messages accepted in 1970 would be given up as too old once somebody corrects the clock.
                 BootstrapStep::InitCluster => {
-                    let Some(reason) = implausible_clock(self.clock.wall()) else {
+                    let Some(reason) = self.clock_problem(&others).await else {
                         return Ok(BootstrapOutcome::InitCluster);
                     };
                     let waited = self.back_off(&reason, deadline).await;
@@ -219,6 +221,35 @@ impl Bootstrapper<'_> {
                 BootstrapStep::Wait(reason) => self.back_off(&reason, deadline).await?,
             }
         }
+    }
+
+    /// Why this node's clock must not set the time of a new cluster. That time never goes back, and messages accepted with a
+    /// slow clock would be given up as too old once somebody corrects it.
+    async fn clock_problem(&self, peers: &[String]) -> Option<String> {
+        if let Some(reason) = implausible_clock(self.clock.wall()) {
+            return Some(reason);
+        }
+
+        let samples = peers.iter().map(|peer| async move {
+            let other = self.client.wall_clock(peer).await.filter(|wall| *wall >= Timestamp::EARLIEST_NOW)?;
+            let own = self.clock.wall();
+            Some((peer, own.since(other).max(other.since(own))))
+        });
+        let skews = futures::future::join_all(samples).await.into_iter().flatten();
+        let (agreeing, differing): (Vec<_>, Vec<_>) =
+            skews.partition(|(_, skew)| *skew <= LeaderClock::TOLERANCE);
+
+        // With this node's own clock, as many agreeing peers as differing ones are a majority.
+        if agreeing.len() >= differing.len() {
+            return None;
+        }
+
+        let differing: Vec<_> = differing.into_iter().map(|(peer, _)| peer.as_str()).collect();
+        Some(format!(
+            "this machine's clock differs by more than {} s from {}; correct the wrong clock (NTP)",
+            LeaderClock::TOLERANCE.as_secs(),
+            differing.join(" and ")
+        ))
     }
 
     /// Asks one peer after another until one admits the node.

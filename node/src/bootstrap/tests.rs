@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hub_core::time::Timestamp;
 use hub_node_workers::clock::{HubClock, SystemTimeSource, TimeSource};
 use parking_lot::Mutex;
 
@@ -18,6 +17,8 @@ struct FakePeers {
     invitation: Option<Invitation>,
     /// The peers that have promised to wait for another founder.
     promised: Vec<&'static str>,
+    /// The peers whose clocks are an hour behind.
+    slow: Vec<&'static str>,
 }
 
 impl FakePeers {
@@ -42,6 +43,11 @@ fn next<T: Clone>(responses: &Mutex<BTreeMap<String, Vec<T>>>, peer: &str) -> Op
 impl PeerClient for FakePeers {
     async fn probe(&self, peer: &str) -> PeerState {
         next(&self.probes, peer).unwrap_or(PeerState::Unreachable)
+    }
+
+    async fn wall_clock(&self, peer: &str) -> Option<Timestamp> {
+        let lag = if self.slow.contains(&peer) { Duration::from_hours(1) } else { Duration::ZERO };
+        self.probes.lock().contains_key(peer).then(|| SystemTimeSource.wall().minus(lag))
     }
 
     async fn join(&self, peer: &str, _card: &JoinRequest) -> Result<Joined, JoinError> {
@@ -231,4 +237,26 @@ async fn a_node_founds_nothing_before_its_clock_is_set() {
     };
     let (entry, ()) = tokio::join!(found(Duration::from_secs(60)), set);
     assert_eq!(entry.unwrap(), BootstrapOutcome::InitCluster);
+}
+
+#[tokio::test]
+async fn a_node_founds_a_cluster_only_if_most_clocks_agree_with_its_own() {
+    let found = |running: &[&str], slow: &[&'static str]| {
+        let fake = FakePeers { slow: slow.to_vec(), ..FakePeers::default() };
+        bootstrap_as(
+            A,
+            running.iter().fold(fake, |fake, peer| fake.probes(peer, &[PeerState::Fresh])),
+            &[],
+            3,
+        )
+    };
+
+    let (majority, tie, minority) =
+        tokio::join!(found(&[B, C], &[B]), found(&[B], &[B]), found(&[B, C], &[B, C]));
+
+    assert_eq!(majority.unwrap(), BootstrapOutcome::InitCluster);
+    for refused in [tie.unwrap_err(), minority.unwrap_err()] {
+        assert_eq!(refused.code, code::CLOCK);
+        assert!(refused.detail.contains(B), "{refused}");
+    }
 }

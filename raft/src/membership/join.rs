@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hub_core::error::chain;
 use hub_core::id::NodeId;
+use hub_core::time::Timestamp;
 use hub_tls::Tls;
 use tonic::Status;
 
@@ -57,6 +58,8 @@ pub struct ProbedNode {
     pub node: NodeId,
     /// The generation of its cluster; 0 if it has none, or does not say.
     pub generation: u64,
+    /// Its wall clock. Nodes before 0.5 do not report it.
+    pub wall: Option<Timestamp>,
 }
 
 /// Why a node was not admitted.
@@ -142,7 +145,8 @@ impl JoinClient {
         });
         let reply = result.await.map_err(|_| JoinError::Unavailable("no answer in time".to_owned()))??;
         let cluster = Some(id_from_bytes(&reply.cluster)).filter(|cluster| *cluster != 0);
-        Ok(ProbedNode { cluster, node: NodeId(reply.node), generation: reply.generation })
+        let wall = reply.wall_ms.map(Timestamp::from_millis);
+        Ok(ProbedNode { cluster, node: NodeId(reply.node), generation: reply.generation, wall })
     }
 
     /// Asks a node without a cluster to wait for the one that `founder` bootstraps. `false` if it does not agree.

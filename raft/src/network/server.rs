@@ -279,6 +279,7 @@ impl Hub for PeerService {
             tls: self.transport.tls_mode().as_str().to_owned(),
             leaving: self.transport.leaving.load(Ordering::Relaxed),
             troubles: self.transport.troubles().into_iter().map(trouble).collect(),
+            wall_ms: Some(self.transport.clock.wall().as_millis()),
         })
     }
 
