@@ -296,8 +296,8 @@ impl From<AcceptRefusal> for Problem {
 }
 
 /// The problem when a node needs a leader to confirm its clock.
-pub(crate) fn unconfirmed_clock() -> Problem {
-    let detail = "no leader with a majority was found, and this node's clock is not confirmed yet; nothing was changed";
+pub(crate) fn unsettled_clock() -> Problem {
+    let detail = "no leader with a majority was found, and this node's clock is not confirmed yet (see /readyz); nothing was changed";
     Problem::new(code::NO_LEADER, detail).retry_after(RETRY_AFTER)
 }
 

@@ -5,23 +5,23 @@ use axum::http::Method;
 use hub_core::port::ReadError;
 
 use crate::hub::Hub;
-use crate::port_errors::unconfirmed_clock;
+use crate::port_errors::unsettled_clock;
 use crate::problem::Problem;
 use crate::v1::PREFIX;
 
 /// Writes to these routes store nothing, and work without a leader.
 const LOCAL_ROUTES: [&str; 2] = ["/session", "/relay-reports"];
 
-/// Lets a write go on only once this node's time is confirmed.
-pub(super) async fn require_confirmed_clock(hub: &Hub, method: &Method, route: &str) -> Result<(), Problem> {
-    if hub.clock.is_confirmed() || !is_write(method, route) {
+/// Lets a write go on only once this node's time has settled.
+pub(super) async fn require_settled_clock(hub: &Hub, method: &Method, route: &str) -> Result<(), Problem> {
+    if hub.clock.is_settled() || !is_write(method, route) {
         return Ok(());
     }
 
     // A read barrier also settles the clock.
     match hub.read_control(true, hub.deadline()).await {
         Ok(_) => Ok(()),
-        Err(ReadError::NoLeader | ReadError::Behind) => Err(unconfirmed_clock()),
+        Err(ReadError::NoLeader | ReadError::Behind) => Err(unsettled_clock()),
         Err(error @ ReadError::Stopped) => Err(error.into()),
     }
 }

@@ -24,7 +24,7 @@ use hub_core::time::with_dates;
 use tower::util::MapRequestLayer;
 use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
-use self::clock::require_confirmed_clock;
+use self::clock::require_settled_clock;
 pub(crate) use self::not_modified::SkipNotModified;
 use self::not_modified::handle_if_none_match;
 pub(crate) use self::page::with_page_context;
@@ -145,7 +145,7 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
         Problem::new(code::OVERLOADED, "too many requests are in flight on this node")
             .retry_after(Duration::from_secs(1))
             .into_response()
-    } else if let Err(problem) = require_confirmed_clock(&hub, &context.method, context.route()).await {
+    } else if let Err(problem) = require_settled_clock(&hub, &context.method, context.route()).await {
         problem.into_response()
     } else {
         let handler = handle_if_none_match(request, |request| with_wall_clock_dates(&hub, request, next));

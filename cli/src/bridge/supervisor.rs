@@ -32,8 +32,9 @@ pub(super) enum RouteError {
     #[error(transparent)]
     LossyQueue(LossyQueue),
     #[error(
-        "cannot check whether the queue would lose messages. If it is not auto-delete, not a stream, and has no delivery limit \
-         of 0, set `skip_queue_check: true` on the route. The broker responded: {0}"
+        "cannot check whether the queue would lose messages, which needs permission to configure it and a short name. If it is \
+         not auto-delete, not a stream, and has no delivery limit of 0, set `skip_queue_check: true` on the route. \
+         The broker responded: {0}"
     )]
     UncheckedQueue(String),
     #[error("the error queue takes no message")]

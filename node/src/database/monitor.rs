@@ -208,14 +208,15 @@ impl Database {
             return Ok(DatabaseStatus::ReadOnly(version));
         }
 
-        if !self.clock.is_confirmed() {
+        // The other nodes count first, because the database may share this machine's wrong clock.
+        if self.clock.is_isolated() {
             let server_time = store.server_time(self.clock.instant() + PING_TIMEOUT).await?;
             let date = self.clock.moment().date;
             let skew = server_time.since(date).max(date.since(server_time));
             if skew > LeaderClock::TOLERANCE {
                 return Ok(DatabaseStatus::ClockSkew(skew));
             }
-            self.clock.confirm();
+            self.clock.mark_settled();
         }
 
         Ok(match store.warning() {

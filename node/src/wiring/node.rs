@@ -445,12 +445,11 @@ fn start_clock_sync(
         task("time"),
         ClockFollower { state: groups.state.clone(), clock: Arc::clone(&context.clock) },
     );
-    let state = groups.state.clone();
     let sampler = ClockSampler {
         node: endpoints.node_id,
         clock: Arc::clone(&context.clock),
         peers: Arc::new(TransportPeers(peers.clone())),
-        floor: Box::new(move || state.borrow().clock),
+        state: groups.state.clone(),
         groups: handles.iter().map(|handle| handle.watch.view.clone()).collect(),
     };
     let metrics = SamplerMetrics::register(&context.registry).map_err(metrics_error)?;

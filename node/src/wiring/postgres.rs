@@ -72,7 +72,7 @@ pub(crate) async fn open(
     let clock = Arc::clone(&context.clock);
     context.tasks.spawn_once(task("message_store", OnCancel::Finish), |tokens| async move {
         // This starts the deliveries. With a wrong date in their signatures, targets would reject them.
-        tokens.soft.run_until_cancelled(clock.confirmed()).await;
+        tokens.soft.run_until_cancelled(clock.settled()).await;
         Box::pin(service.run(tokens.soft)).await;
         Ok(())
     });

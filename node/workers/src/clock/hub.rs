@@ -20,10 +20,10 @@ pub struct HubClock {
     time: ArcSwap<ClockState>,
     /// Serialises changes of `time`.
     write_lock: Mutex<()>,
-    /// Whether this node has compared its clock with others, or is the only voter. Before that, no other node has seen its time.
-    settled: AtomicBool,
-    /// See [`Clock::is_confirmed`].
-    confirmed: SetOnce<()>,
+    /// Whether this node has asked the others for their clocks.
+    has_sampled: AtomicBool,
+    /// Set once this node has compared its clock with another node's or the database's, or has found that it is the only voter.
+    settled: SetOnce<()>,
     ahead: Mutex<CalendarOffset>,
     /// The newest time of a log, in milliseconds.
     newest_log_time: AtomicI64,
@@ -65,8 +65,8 @@ impl HubClock {
             source: Box::new(machine),
             time: ArcSwap::from_pointee(ClockState::new(time)),
             write_lock: Mutex::new(()),
-            settled: AtomicBool::new(false),
-            confirmed: SetOnce::new(),
+            has_sampled: AtomicBool::new(false),
+            settled: SetOnce::new(),
             ahead: Mutex::new(ahead),
             newest_log_time: AtomicI64::new(i64::MIN),
         }
@@ -77,15 +77,14 @@ impl HubClock {
     /// be set back.
     pub fn reset(&self, samples: &[ClockSample], floor: Timestamp) -> Vec<SkewedClock> {
         // A wall clock that no other confirms may have jumped. If a leader followed it, all nodes would, for good.
-        let keeps_time = self.is_settled() || (self.is_confirmed() && samples.len() < 2);
-        if keeps_time && !LeaderClock::has_majority(samples) {
+        if self.is_settled() && !LeaderClock::has_majority(samples) {
             self.advance_to(floor);
             return self.adjust(samples);
         }
 
         let _guard = self.write_lock.lock();
         let since_boot = self.source.since_boot();
-        let before = self.settled.load(Ordering::Acquire).then(|| ClockState::clone(&self.time.load()));
+        let before = self.is_settled().then(|| ClockState::clone(&self.time.load()));
         let last_returned =
             before.as_ref().map_or(i64::MIN, |before| before.last_returned.load(Ordering::Acquire));
         let floor = floor
@@ -104,25 +103,28 @@ impl HubClock {
             |before| ClockState { clock: clock.clone(), ..before },
         );
         self.time.store(Arc::new(restarted));
+
         if samples.len() > 1 {
             self.mark_settled();
         }
+        self.has_sampled.store(true, Ordering::Release);
         off
     }
 
-    fn mark_settled(&self) {
-        self.settled.store(true, Ordering::Release);
-        self.confirm();
+    /// Whether the time has not settled because no other node has answered.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.has_sampled.load(Ordering::Acquire) && !self.is_settled()
     }
 
-    /// Records that another clock agrees with this node's date.
-    pub fn confirm(&self) {
-        let _already_confirmed = self.confirmed.set(());
+    /// Settles the time as it is.
+    pub fn mark_settled(&self) {
+        let _already_settled = self.settled.set(());
     }
 
-    /// Waits until the time [is confirmed](Clock::is_confirmed).
-    pub async fn confirmed(&self) {
-        self.confirmed.wait().await;
+    /// Waits until the time [has settled](Clock::is_settled).
+    pub async fn settled(&self) {
+        self.settled.wait().await;
     }
 
     /// Adjusts hub time towards the median of a round of samples. Returns the nodes whose clocks are too far off.
@@ -208,11 +210,7 @@ impl Clock for HubClock {
     }
 
     fn is_settled(&self) -> bool {
-        self.settled.load(Ordering::Acquire)
-    }
-
-    fn is_confirmed(&self) -> bool {
-        self.confirmed.initialized()
+        self.settled.initialized()
     }
 
     fn settle(&self, samples: &[ClockSample]) {
@@ -422,14 +420,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_reaches_nobody_follows_its_wall_clock_only_until_the_time_is_confirmed() {
-        let clock = HubClock::new(Fake::at(START + HOUR));
+    fn a_slow_second_node_does_not_set_back_a_time_that_the_database_has_confirmed() {
+        let clock = HubClock::new(Fake::at(START));
+        assert!(!clock.is_isolated(), "the other nodes are asked first");
         clock.reset(&samples(&[START]), Timestamp::EPOCH);
-        assert_eq!((clock.now().as_millis(), clock.is_confirmed()), (START, false));
+        assert!(clock.is_isolated());
+        clock.mark_settled();
 
-        clock.confirm();
-        clock.reset(&samples(&[START + HOUR]), Timestamp::EPOCH);
-        assert_eq!((clock.now().as_millis(), clock.is_settled()), (START, false));
+        let off = clock.reset(&samples(&[START, START - HOUR]), Timestamp::EPOCH);
+
+        assert_eq!(off, [SkewedClock { node: NodeId(2), millis: -HOUR }]);
+        assert_eq!(clock.moment(), Moment::without_offset(Timestamp::from_millis(START)));
     }
 
     #[test]

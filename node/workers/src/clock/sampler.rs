@@ -1,12 +1,14 @@
 //! Compares this node's clock with those of the others: every 10 s, and when the node begins to lead.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::port::Clock;
-use hub_core::time::{ClockSample, LeaderClock, SkewedClock, Timestamp};
+use hub_core::time::{ClockSample, LeaderClock, SkewedClock};
 use prometheus::{Gauge, IntGauge, Registry};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -34,8 +36,8 @@ pub struct ClockSampler {
     pub clock: Arc<HubClock>,
     /// The other nodes.
     pub peers: Arc<dyn PeerClocks>,
-    /// The newest time in the state.
-    pub floor: Box<dyn Fn() -> Timestamp + Send + Sync>,
+    /// The control state, for its newest time and its members.
+    pub state: watch::Receiver<State>,
     /// The groups to watch: when this node begins to lead one, a round starts.
     pub groups: Vec<watch::Receiver<LeaderView>>,
 }
@@ -70,56 +72,60 @@ impl SamplerMetrics {
 }
 
 impl ClockSampler {
-    /// Runs a round that may reset the clock: at the start, and when this node begins to lead.
-    pub async fn initial_round(&self) -> Vec<SkewedClock> {
-        let samples = self.samples().await;
-        self.clock.reset(&samples, (self.floor)())
-    }
-
     /// Runs forever.
     pub async fn run(mut self, metrics: SamplerMetrics) {
-        let mut off: Vec<NodeId> = Vec::new();
+        let mut off = BTreeSet::new();
         // A group that this node already leads brings no change that would start a round.
         self.groups.iter_mut().for_each(watch::Receiver::mark_changed);
         loop {
-            let alone = !self.clock.is_settled();
-            let interval = if alone { ISOLATED_INTERVAL } else { LeaderClock::SAMPLE_INTERVAL };
+            let interval =
+                if self.clock.is_settled() { LeaderClock::SAMPLE_INTERVAL } else { ISOLATED_INTERVAL };
             let leads = tokio::select! {
                 () = tokio::time::sleep(interval) => false,
                 () = wait_for_leadership(&mut self.groups, self.node) => true,
             };
-            let found = if leads || alone {
-                self.initial_round().await
+
+            let samples = self.samples().await;
+            let found = if leads || !self.clock.is_settled() {
+                let floor = self.state.borrow().clock;
+                self.clock.reset(&samples, floor)
             } else {
-                let samples = self.samples().await;
                 self.clock.adjust(&samples)
             };
+
             metrics.offset.set(self.clock.wall_offset().as_secs_f64());
             metrics.nodes_off.set(i64::try_from(found.len()).unwrap_or(i64::MAX));
-            log_changes(&mut off, &found);
+            log_changes(&mut off, &found, &samples);
         }
     }
 
     async fn samples(&self) -> Vec<ClockSample> {
         let mut samples = self.peers.wall_clocks(PEER_TIMEOUT).await;
-        samples.push(ClockSample::new(self.node, self.clock.wall()));
+
+        // A node that has lost the others keeps the cluster's date: its own clock may be the wrong one.
+        let is_cut_off = samples.is_empty() && self.state.borrow().members.len() > 1;
+        if !(is_cut_off && self.clock.is_settled()) {
+            samples.push(ClockSample::new(self.node, self.clock.wall()));
+        }
         samples
     }
 }
 
 /// Logs once when a clock becomes wrong, and once when it is correct again.
-fn log_changes(previous: &mut Vec<NodeId>, found: &[SkewedClock]) {
-    for off in found.iter().filter(|off| !previous.contains(&off.node)) {
-        warn!(
-            node = off.node.0,
-            millis = off.millis,
-            "[HUB-2011] a node's clock is off and is ignored; correct it (NTP)"
-        );
+fn log_changes(known_off: &mut BTreeSet<NodeId>, found: &[SkewedClock], samples: &[ClockSample]) {
+    for &ClockSample { node, .. } in samples {
+        if let Some(off) = found.iter().find(|off| off.node == node) {
+            if known_off.insert(node) {
+                warn!(
+                    node = node.0,
+                    millis = off.millis,
+                    "[HUB-2011] a node's clock is off and is ignored; correct it (NTP)"
+                );
+            }
+        } else if known_off.remove(&node) {
+            info!(node = node.0, "the node's clock is correct again");
+        }
     }
-    for node in previous.iter().filter(|node| !found.iter().any(|off| off.node == **node)) {
-        info!(node = node.0, "the node's clock is correct again");
-    }
-    *previous = found.iter().map(|off| off.node).collect();
 }
 
 /// Waits until `node` begins to lead one of the groups.
@@ -139,4 +145,63 @@ async fn wait_for_leadership(groups: &mut [watch::Receiver<LeaderView>], node: N
         std::future::pending::<()>().await;
     }
     let _ = futures::future::select_all(waits).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use hub_core::control::Member;
+    use hub_core::time::Timestamp;
+
+    use super::*;
+
+    struct SilentPeers;
+
+    #[async_trait]
+    impl PeerClocks for SilentPeers {
+        async fn wall_clocks(&self, _: Duration) -> Vec<ClockSample> {
+            Vec::new()
+        }
+    }
+
+    /// Runs the sampler for a minute on a node whose wall clock is a day ahead of the date, and that reaches no other node.
+    /// Returns how far the wall clock is from the date then.
+    async fn wall_offset_without_peers(members: u64) -> Duration {
+        let clock = Arc::new(HubClock::default());
+        clock.settle(&[ClockSample::new(NodeId(2), clock.wall().minus(Duration::from_hours(24)))]);
+
+        let mut state = State::default();
+        for id in (1..=members).map(NodeId) {
+            let member = Member {
+                id,
+                incarnation: 1,
+                raft_addr: "127.0.0.1:1".into(),
+                rest_url: "http://127.0.0.1:2".into(),
+                version: "1".into(),
+                draining: false,
+                joined_at: Timestamp::EPOCH,
+            };
+            state.members.insert(id, member);
+        }
+
+        let sampler = ClockSampler {
+            node: NodeId(1),
+            clock: Arc::clone(&clock),
+            peers: Arc::new(SilentPeers),
+            state: watch::channel(state).1,
+            groups: Vec::new(),
+        };
+        let run = sampler.run(SamplerMetrics::register(&Registry::new()).unwrap());
+        tokio::time::timeout(Duration::from_secs(60), run).await.unwrap_err();
+        clock.wall_offset()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_has_lost_the_others_does_not_take_the_date_from_its_wrong_clock() {
+        assert!(wall_offset_without_peers(3).await > Duration::from_hours(23));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_single_node_cluster_takes_the_date_from_its_own_clock() {
+        assert!(wall_offset_without_peers(1).await < LeaderClock::TOLERANCE);
+    }
 }

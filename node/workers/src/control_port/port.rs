@@ -271,7 +271,7 @@ impl ClusterControl for ControlPort {
             store: (self.parts.store)(),
             claimed: self.parts.claimed.borrow().as_deref().map(str::to_owned),
             draining: self.draining(&state),
-            clock_offset: self.parts.clock.wall_offset(),
+            clock_offset: self.parts.clock.is_settled().then(|| self.parts.clock.wall_offset()),
             restore_hold: state.restore_hold,
         })
     }

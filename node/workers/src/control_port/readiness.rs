@@ -54,8 +54,8 @@ pub struct ReadinessFacts {
     pub claimed: Option<String>,
     /// Why this node takes no traffic, if it is draining or stopping.
     pub draining: Option<&'static str>,
-    /// How far this machine's wall clock is from the date on which the cluster agrees.
-    pub clock_offset: Duration,
+    /// How far this machine's wall clock is from the date on which the cluster agrees; `None` until hub time has settled.
+    pub clock_offset: Option<Duration>,
     /// Set while the cluster is restored from a backup and has not been resumed.
     pub restore_hold: Option<RestoreHold>,
 }
@@ -235,7 +235,14 @@ pub fn log_disk_check(headroom: DiskHeadroom) -> Check {
     disk_check(headroom)
 }
 
-fn clock_check(offset: Duration) -> (CheckStatus, String) {
+fn clock_check(offset: Option<Duration>) -> (CheckStatus, String) {
+    let Some(offset) = offset else {
+        return (
+            CheckStatus::Failing,
+            "writes are refused until another clock has confirmed this node's".to_owned(),
+        );
+    };
+
     let seconds = offset.as_secs_f64();
     if offset > MAX_CLOCK_OFFSET {
         let detail = format!(
@@ -295,7 +302,7 @@ mod tests {
             store: vec![disk_check(DiskHeadroom::Enough)],
             claimed: None,
             draining: None,
-            clock_offset: Duration::ZERO,
+            clock_offset: Some(Duration::ZERO),
             restore_hold: None,
         }
     }
@@ -363,7 +370,11 @@ mod tests {
                 alone(ReadinessFacts { store: vec![log_disk_check(DiskHeadroom::Exhausted)], ..facts() }),
                 CheckStatus::Failing,
             ),
-            (ReadinessFacts { clock_offset: Duration::from_secs(3600), ..facts() }, CheckStatus::Degraded),
+            (ReadinessFacts { clock_offset: None, ..facts() }, CheckStatus::Failing),
+            (
+                ReadinessFacts { clock_offset: Some(Duration::from_secs(3600)), ..facts() },
+                CheckStatus::Degraded,
+            ),
             (ReadinessFacts { draining: Some("stopping"), ..facts() }, CheckStatus::Failing),
             (
                 ReadinessFacts { restore_hold: Some(RestoreHold { backup_at: Timestamp::EPOCH }), ..facts() },

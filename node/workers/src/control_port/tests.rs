@@ -214,6 +214,7 @@ async fn fixture_over(
     let (state, view) = watch::channel(state);
     let store = store(state.clone());
     let clock = Arc::new(HubClock::paused());
+    clock.mark_settled();
     let groups = vec![control.clone(), messages.clone()];
     let proposals: Arc<dyn Replicator<Command, Reply>> = Arc::new(FakeControl { state, groups });
     let as_port: Arc<dyn Clock> = clock.clone();
