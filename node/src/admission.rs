@@ -468,7 +468,7 @@ impl Announcer {
     /// Finds out which member is at this address; the member proves its identity. If all nodes have moved, they must find each
     /// other before they can elect a leader.
     async fn discover(&self, peer: &str) {
-        if let PeerState::Member(cluster, node) = self.admission.client.probe(peer).await
+        if let (PeerState::Member(cluster, node), _) = self.admission.client.probe(peer).await
             && Some(cluster) == self.request.cluster
         {
             self.transport.record_verified_address(node, peer);

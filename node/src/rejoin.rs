@@ -71,7 +71,7 @@ async fn take_over(context: &NodeContext) -> Result<(), CodedError> {
     loop {
         let mut last = format!("no node of its cluster answers at {}", named.join(", "));
         for peer in &admission.resolve_peers(&request).await {
-            let PeerState::Member(cluster, _) = admission.client().probe(peer).await else { continue };
+            let (PeerState::Member(cluster, _), _) = admission.client().probe(peer).await else { continue };
             if !successor.belongs_to(cluster) {
                 let detail = format!("{peer} belongs to another cluster than the data in this folder");
                 return Err(CodedError::new(code::OTHER_CLUSTER, detail));

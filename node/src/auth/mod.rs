@@ -211,7 +211,7 @@ mod tests {
         let (called, server_admission) = node(called);
         let (caller, client_admission) = node(caller);
         let transport = server_admission.start_transport(listener, NodeId(1), (1, 1), &address);
-        let seen = client_admission.client().probe(&address).await;
+        let (seen, _) = client_admission.client().probe(&address).await;
         transport.shutdown().await;
         called.tasks.abort();
         caller.tasks.abort();

@@ -21,16 +21,14 @@ pub(crate) struct RaftJoinClient(pub JoinClient);
 
 #[async_trait]
 impl PeerClient for RaftJoinClient {
-    async fn probe(&self, peer: &str) -> PeerState {
+    async fn probe(&self, peer: &str) -> (PeerState, Option<Timestamp>) {
         match self.0.probe(peer, PROBE_TIMEOUT).await {
-            Ok(ProbedNode { cluster: Some(cluster), node, .. }) => PeerState::Member(cluster, node),
-            Ok(ProbedNode { cluster: None, .. }) => PeerState::Fresh,
-            Err(_) => PeerState::Unreachable,
+            Ok(ProbedNode { cluster: Some(cluster), node, wall, .. }) => {
+                (PeerState::Member(cluster, node), wall)
+            }
+            Ok(ProbedNode { cluster: None, wall, .. }) => (PeerState::Fresh, wall),
+            Err(_) => (PeerState::Unreachable, None),
         }
-    }
-
-    async fn wall_clock(&self, peer: &str) -> Option<Timestamp> {
-        self.0.probe(peer, PROBE_TIMEOUT).await.ok()?.wall
     }
 
     async fn join(&self, peer: &str, request: &JoinRequest) -> Result<Joined, JoinError> {

@@ -3,6 +3,7 @@
 
 pub(crate) mod init;
 pub(crate) mod join_client;
+mod peer_clocks;
 pub(crate) mod quorum;
 #[cfg(test)]
 mod tests;
@@ -19,10 +20,11 @@ pub(crate) use hub_core::membership::bootstrap::{
     BootstrapMode, BootstrapState, BootstrapStep, Invitation, PeerState,
 };
 use hub_core::port::Clock;
-use hub_core::time::{LeaderClock, Timestamp};
+use hub_core::time::Timestamp;
 use hub_node_workers::clock::implausible_clock;
 use tracing::debug;
 
+use self::peer_clocks::PeerClocks;
 use crate::address::{InitialCluster, initial_cluster, resolve_peers};
 use crate::config::{HostPort, Raft};
 use crate::error::CodedError;
@@ -82,10 +84,8 @@ pub(crate) enum JoinError {
 /// Talks to nodes before this one belongs to their cluster.
 #[async_trait]
 pub(crate) trait PeerClient: Send + Sync {
-    /// Finds out what runs at an address.
-    async fn probe(&self, peer: &str) -> PeerState;
-    /// Reads the wall clock of the node at an address.
-    async fn wall_clock(&self, peer: &str) -> Option<Timestamp>;
+    /// Finds out what runs at an address, and reads its wall clock.
+    async fn probe(&self, peer: &str) -> (PeerState, Option<Timestamp>);
     /// Asks to be admitted.
     async fn join(&self, peer: &str, request: &JoinRequest) -> Result<Joined, JoinError>;
     /// Asks a node without a cluster to wait for the one that `founder` founds.
@@ -180,21 +180,22 @@ impl Bootstrapper<'_> {
     ) -> Result<BootstrapOutcome, CodedError> {
         let began = self.clock.instant();
         let mut promised = BTreeSet::new();
+        let mut clocks = PeerClocks::default();
         loop {
-            let probes = futures::future::join_all(others.iter().map(|peer| self.client.probe(peer))).await;
+            let peers = self.probe_peers(&others, &mut clocks).await;
             let facts = BootstrapState {
                 mode: mode.clone(),
                 name: name.to_owned(),
                 elapsed: self.clock.instant().saturating_duration_since(began),
                 invitation: self.env.invitation(),
-                peers: others.iter().cloned().zip(probes).collect(),
+                peers,
                 promised: promised.len(),
             };
             let step = next_step(&facts);
             debug!(?facts, ?step, "looking for a cluster");
             match step {
                 BootstrapStep::InitCluster => {
-                    let Some(reason) = self.clock_problem(&others).await else {
+                    let Some(reason) = self.clock_problem(&clocks) else {
                         return Ok(BootstrapOutcome::InitCluster);
                     };
                     let waited = self.back_off(&reason, deadline).await;
@@ -218,38 +219,39 @@ impl Bootstrapper<'_> {
                         self.back_off("the other nodes wait for another founder", deadline).await?;
                     }
                 }
-                BootstrapStep::Wait(reason) => self.back_off(&reason, deadline).await?,
+                BootstrapStep::Wait(reason) => {
+                    // A wrong clock may be why the first node founds no cluster.
+                    let reason = match clocks.disagreement() {
+                        Some(disagreement) => format!("{reason}; {disagreement}"),
+                        None => reason,
+                    };
+                    self.back_off(&reason, deadline).await?;
+                }
             }
         }
     }
 
+    /// Returns the state of each peer, and records its clock.
+    async fn probe_peers(&self, peers: &[String], clocks: &mut PeerClocks) -> Vec<(String, PeerState)> {
+        // The own clock is read at each response, because an unreachable peer delays the round.
+        let probes =
+            peers.iter().map(|peer| async move { (peer, self.client.probe(peer).await, self.clock.wall()) });
+
+        let mut states = Vec::new();
+        for (peer, (state, wall), own) in futures::future::join_all(probes).await {
+            if let Some(wall) = wall {
+                clocks.record(peer, own, wall);
+            }
+            states.push((peer.clone(), state));
+        }
+        states
+    }
+
     /// Why this node's clock must not set the time of a new cluster. That time never goes back, and messages accepted with a
     /// slow clock would be given up as too old once somebody corrects it.
-    async fn clock_problem(&self, peers: &[String]) -> Option<String> {
-        if let Some(reason) = implausible_clock(self.clock.wall()) {
-            return Some(reason);
-        }
-
-        let samples = peers.iter().map(|peer| async move {
-            let other = self.client.wall_clock(peer).await.filter(|wall| *wall >= Timestamp::EARLIEST_NOW)?;
-            let own = self.clock.wall();
-            Some((peer, own.since(other).max(other.since(own))))
-        });
-        let skews = futures::future::join_all(samples).await.into_iter().flatten();
-        let (agreeing, differing): (Vec<_>, Vec<_>) =
-            skews.partition(|(_, skew)| *skew <= LeaderClock::TOLERANCE);
-
-        // With this node's own clock, as many agreeing peers as differing ones are a majority.
-        if agreeing.len() >= differing.len() {
-            return None;
-        }
-
-        let differing: Vec<_> = differing.into_iter().map(|(peer, _)| peer.as_str()).collect();
-        Some(format!(
-            "this machine's clock differs by more than {} s from {}; correct the wrong clock (NTP)",
-            LeaderClock::TOLERANCE.as_secs(),
-            differing.join(" and ")
-        ))
+    fn clock_problem(&self, peers: &PeerClocks) -> Option<String> {
+        implausible_clock(self.clock.wall())
+            .or_else(|| peers.disagreement().filter(|_| !peers.majority_agrees()))
     }
 
     /// Asks one peer after another until one admits the node.

@@ -41,13 +41,10 @@ fn next<T: Clone>(responses: &Mutex<BTreeMap<String, Vec<T>>>, peer: &str) -> Op
 
 #[async_trait]
 impl PeerClient for FakePeers {
-    async fn probe(&self, peer: &str) -> PeerState {
-        next(&self.probes, peer).unwrap_or(PeerState::Unreachable)
-    }
-
-    async fn wall_clock(&self, peer: &str) -> Option<Timestamp> {
+    async fn probe(&self, peer: &str) -> (PeerState, Option<Timestamp>) {
+        let state = next(&self.probes, peer).unwrap_or(PeerState::Unreachable);
         let lag = if self.slow.contains(&peer) { Duration::from_hours(1) } else { Duration::ZERO };
-        self.probes.lock().contains_key(peer).then(|| SystemTimeSource.wall().minus(lag))
+        (state, (state != PeerState::Unreachable).then(|| SystemTimeSource.wall().minus(lag)))
     }
 
     async fn join(&self, peer: &str, _card: &JoinRequest) -> Result<Joined, JoinError> {
@@ -259,4 +256,28 @@ async fn a_node_founds_a_cluster_only_if_most_clocks_agree_with_its_own() {
         assert_eq!(refused.code, code::CLOCK);
         assert!(refused.detail.contains(B), "{refused}");
     }
+}
+
+#[tokio::test]
+async fn a_node_that_waits_for_the_founder_names_a_differing_clock() {
+    let wait = |slow: &[&'static str]| {
+        let fake = FakePeers { slow: slow.to_vec(), ..FakePeers::default() };
+        bootstrap_as(B, fake.probes(A, &[PeerState::Fresh]).probes(C, &[PeerState::Fresh]), &[], 3)
+    };
+
+    let (differing, agreeing) = tokio::join!(wait(&[A]), wait(&[]));
+
+    let (differing, agreeing) = (differing.unwrap_err(), agreeing.unwrap_err());
+    assert!(differing.detail.contains(&format!("clock differs by more than 5 s from {A};")), "{differing}");
+    assert!(!agreeing.detail.contains("clock"), "{agreeing}");
+}
+
+#[tokio::test]
+async fn a_node_founds_nothing_after_the_peers_that_contradict_its_clock_have_stopped() {
+    let stops = [PeerState::Fresh, PeerState::Unreachable];
+    let fake = FakePeers { slow: vec![B, C], ..FakePeers::default() };
+
+    let refused = bootstrap_as(A, fake.probes(B, &stops).probes(C, &stops), &[], 3).await.unwrap_err();
+
+    assert_eq!(refused.code, code::CLOCK);
 }
