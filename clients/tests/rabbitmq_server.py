@@ -1,7 +1,11 @@
 """RabbitMQ in a container."""
 
+import socket
 import warnings
 from contextlib import contextmanager, suppress
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+from threading import Thread
+from urllib.parse import quote, urlsplit
 
 import pika
 from owner import owner_label
@@ -18,6 +22,8 @@ CONTROL = 'PATH=/usr/lib/rabbitmq/bin:$PATH rabbitmqctl "$@"'
 ERLANG_FLAGS = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none"
 # By default, the broker checks consumer timeouts once a minute.
 ERLANG_FLAGS += " -rabbit channel_tick_interval 500"
+# The type, the channel, and four bytes for the size of the payload.
+FRAME_HEADER_BYTES = 7
 
 
 class RabbitServer:
@@ -47,11 +53,24 @@ class RabbitServer:
         run("docker", "exec", self.container, "sh", "-c", f"kill -KILL {killed}")
         until(lambda: self.is_up() and self.pid() != killed)
 
+    def control(self, *command):
+        shell = ["docker", "exec", "--env=LANG=C.UTF-8", self.container, "sh", "-c"]
+        run(*shell, CONTROL, "rabbitmqctl", *command)
+
+    def virtual_host(self, name):
+        """The same broker, seen through a new virtual host."""
+        self.control("add_vhost", name)
+        self.control("set_permissions", "--vhost", name, "test", ".*", ".*", ".*")
+
+        server = RabbitServer(self.container)
+        server.url += f"/{quote(name)}"
+        return server
+
     def restricted_url(self, configure):
         """The URL of a new user who may configure only the names that match this pattern."""
         user = unique_name()
-        for command in [["add_user", user, "test"], ["set_permissions", user, configure, ".*", ".*"]]:
-            run("docker", "exec", self.container, "sh", "-c", CONTROL, "rabbitmqctl", *command)
+        self.control("add_user", user, "test")
+        self.control("set_permissions", user, configure, ".*", ".*")
         return self.url.replace("test:", f"{user}:")
 
     def queue(self, kind="classic", arguments=None, name=None):
@@ -106,3 +125,34 @@ def rabbitmq_server():
         yield server
     finally:
         run("docker", "rm", "--force", "--volumes", container)
+
+
+@contextmanager
+def corrupting_proxy(broker, old, new):
+    """Yields the URL of a proxy that replaces bytes in each frame from the broker."""
+    address = urlsplit(broker.url)
+
+    class Handler(BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection((address.hostname, address.port)) as upstream:
+                Thread(target=self.forward_requests, args=[upstream], daemon=True).start()
+
+                with suppress(ConnectionError), upstream.makefile("rb") as frames:
+                    while header := frames.read(FRAME_HEADER_BYTES):
+                        payload_and_end = frames.read(int.from_bytes(header[-4:], "big") + 1)
+                        self.request.sendall(header + payload_and_end.replace(old, new))
+
+        def forward_requests(self, upstream):
+            # Either side may close first.
+            with suppress(OSError):
+                while data := self.request.recv(4096):
+                    upstream.sendall(data)
+            with suppress(OSError):
+                upstream.shutdown(socket.SHUT_RDWR)
+
+    with ThreadingTCPServer((address.hostname, 0), Handler) as proxy:
+        Thread(target=proxy.serve_forever, daemon=True).start()
+        try:
+            yield broker.url.replace(f":{address.port}", f":{proxy.server_address[1]}")
+        finally:
+            proxy.shutdown()

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from bridges import Bridge, from_hub, receive, receive_contents, start_bridge, to_hub
-from rabbitmq_server import rabbitmq_server
+from rabbitmq_server import corrupting_proxy, rabbitmq_server
 
 from relays import IS_LONG, contents, drain, node, proxy_to, rows_in
 from support import ROOT, ended, http, program, pull_service, statuses, unique_name, until
@@ -352,6 +352,18 @@ def test_a_queue_whose_long_name_breaks_the_check_is_consumed_only_if_the_route_
         assert receive_contents(target, 1) == [1]
 
 
+def test_a_route_asks_for_an_error_queue_whose_name_breaks_the_lookup(server, broker, start, target):
+    queue = broker.queue(name="ю" * 120)
+    broker.publish(queue, "1", type="t")
+
+    with start(server.env, to_hub(queue, target, skip_queue_check=True)) as bridge:
+        bridge.expect("retrying: .*INTERNAL_ERROR.*non-ASCII.*error queue")
+        assert not bridge.is_ready()
+
+        broker.queue(name=f"{queue}.errors")
+        assert receive_contents(target, 1) == [1]
+
+
 def test_the_check_does_not_recreate_a_deleted_queue(server, broker, start, queue):
     target = server.client(unique_name())
 
@@ -388,6 +400,25 @@ def test_a_route_that_skips_the_check_stops_at_the_first_message_of_a_stream(ser
         broker.publish(stream, "1")
         bridge.expect("stopped: .*stream")
         assert not bridge.is_ready()
+
+
+def test_a_malformed_message_stops_its_route_before_the_delivery_limit_drops_it(
+    server, broker, start, target
+):
+    queue = broker.queue("quorum", {"x-delivery-limit": 2})
+    broker.publish(queue, "1", headers={"malformed": "text"})
+
+    # `S` is the type tag of a text, and no type has the tag `?`.
+    with (
+        corrupting_proxy(broker, b"malformedS", b"malformed?") as url,
+        start(server.env | {"MESSAGE_HUB_BRIDGE_BROKER": url}, to_hub(queue, target)) as bridge,
+    ):
+        bridge.expect("stopped: .*malformed message")
+        time.sleep(RETRY_SECONDS)
+        assert not bridge.is_ready()
+
+        [(_, properties, body)] = broker.take(queue)
+        assert (body, properties.headers["x-delivery-count"]) == (b"1", 2)
 
 
 # --- Waiting ---
@@ -557,9 +588,29 @@ def test_a_standby_takes_over_and_does_not_double_what_the_hub_has_accepted(serv
             assert contents(target) == [2]
 
 
-@both_kinds
-def test_a_route_with_keys_waits_for_a_foreign_consumer_to_leave(server, broker, start, target, kind):
-    queue = broker.queue(kind)
+@pytest.mark.parametrize(
+    ("virtual_host", "name"), [("shop", "ж" * 30), ("büro", "q" * 60)], ids=["queue", "virtual host"]
+)
+def test_a_standby_is_ready_despite_a_non_ascii_name(server, broker, target, tmp_path, virtual_host, name):
+    broker = broker.virtual_host(virtual_host)
+    start = partial(start_bridge, broker, tmp_path)
+    route = to_hub(broker.queue(name=name), target, **KEYED)
+
+    with start(server.env, route) as first:
+        until(first.is_ready)
+
+        with start(server.env, route) as second:
+            second.expect("stands by")
+            until(second.is_ready)
+
+            first.stop()
+            broker.publish(name, "1", type="t", headers={"key": "a"})
+            assert receive_contents(target, 1) == [1]
+
+
+@pytest.mark.parametrize(("kind", "name"), [("classic", None), ("quorum", None), ("classic", "aufträge")])
+def test_a_route_with_keys_waits_for_a_foreign_consumer_to_leave(server, broker, start, target, kind, name):
+    queue = broker.queue(kind, name=name)
     broker.publish(queue, "1", "2", "3", headers={"key": "a"})
 
     with broker.channel() as foreign:
@@ -568,6 +619,7 @@ def test_a_route_with_keys_waits_for_a_foreign_consumer_to_leave(server, broker,
 
         with start(server.env, to_hub(queue, target, **KEYED)) as bridge:
             bridge.expect("another consumer")
+            assert "stands by" not in bridge.output()
             assert not bridge.is_ready()
             assert contents(target) == []
 

@@ -83,7 +83,7 @@ impl Inbound<'_> {
 
     /// Returns once this bridge may consume.
     async fn prepare(&self, session: &Session) -> Result<(), RouteError> {
-        let InboundRoute { queue, error_queue, lock_queue, ordering_key_header, .. } = &self.route;
+        let InboundRoute { queue, error_queue, ordering_key_header, .. } = &self.route;
         session.consumer_count(queue).await?;
         session.ensure_queue(error_queue).await?;
         self.wait_for_hub().await?;
@@ -93,13 +93,13 @@ impl Inbound<'_> {
         }
 
         // Quorum queues have no exclusive consumers.
-        if !session.try_lock(lock_queue).await? {
+        if !self.try_lock(session).await? {
             output::note(&format!(
-                "{}: another bridge consumes the queue, so this one stands by",
+                "{}: another bridge has the queue's lock, so this one stands by",
                 self.supervisor.monitor.name
             ));
             self.supervisor.record_success();
-            while !session.try_lock(lock_queue).await? {
+            while !self.try_lock(session).await? {
                 self.supervisor.sleep(LOCK_INTERVAL).await?;
             }
             output::note(&format!("{}: takes over from the other bridge", self.supervisor.monitor.name));
@@ -110,6 +110,22 @@ impl Inbound<'_> {
             self.supervisor.back_off(RouteError::OtherConsumer).await?;
         }
         Ok(())
+    }
+
+    /// Returns `false` if another bridge has the lock.
+    async fn try_lock(&self, session: &Session) -> Result<bool, RouteError> {
+        let InboundRoute { queue, lock_queue, .. } = &self.route;
+        let broker = &self.supervisor.bridge.broker;
+
+        // An internal error may also hide a missing permission, so it counts as a lock only while the queue has a consumer.
+        if broker.needs_lock_check(lock_queue)?
+            && session.consumer_count(queue).await? > 0
+            && broker.is_locked(lock_queue).await?
+        {
+            return Ok(false);
+        }
+
+        Ok(session.try_lock(lock_queue).await?)
     }
 
     async fn check_queue(&self, session: &Session) -> Result<(), RouteError> {

@@ -19,6 +19,10 @@ use crate::daemon::{OnRefusedToken, is_token_refusal};
 /// After the broker has refused something, such as for a missing permission.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
 
+/// RabbitMQ truncates a refusal to 255 bytes, and fails at that if the text is not ASCII.
+const INTERNAL_ERROR_HINT: &str = ". With a long non-ASCII name, this can mean that the queue, the error queue, the exchange \
+                                   or a permission is missing, or that another bridge has the queue's lock";
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RouteError {
     #[error(transparent)]
@@ -142,7 +146,12 @@ impl Supervisor<'_> {
     pub(super) fn record_failure(&self, error: &RouteError) {
         // The AMQP library's errors already quote their own sources.
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
-        self.monitor.health.record_failure(&format!("{}: retrying: {error}{cause}", self.monitor.name));
+        let hint = match error {
+            RouteError::Broker(error) if error.is_internal_error() => INTERNAL_ERROR_HINT,
+            _ => "",
+        };
+
+        self.monitor.health.record_failure(&format!("{}: retrying: {error}{cause}{hint}", self.monitor.name));
     }
 
     pub(super) fn record_success(&self) {

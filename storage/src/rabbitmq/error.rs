@@ -136,7 +136,7 @@ impl Error {
     }
 
     /// Whether the broker has closed the connection for a fault of its own.
-    pub(super) fn is_internal_error(&self) -> bool {
+    pub fn is_internal_error(&self) -> bool {
         let Self::Broker { source, .. } = self else { return false };
         matches!(protocol_error(source), Some(AMQPErrorKind::Hard(AMQPHardError::INTERNALERROR)))
     }

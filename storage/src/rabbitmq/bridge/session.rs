@@ -17,6 +17,9 @@ use crate::rabbitmq::connection::{self, channel, with_timeout};
 use crate::rabbitmq::error::chain;
 use crate::rabbitmq::options::parse_uri;
 
+/// Up to this length of a queue's and its virtual host's names together, RabbitMQ does not truncate the error for a missing queue.
+const MAX_QUOTED_BYTES: usize = 200;
+
 /// Where the broker is.
 pub struct Endpoint {
     url: ServerUrl,
@@ -59,6 +62,27 @@ impl Endpoint {
                 Ok(QueueVerdict::Unknown(chain(&error)))
             }
             result => result,
+        }
+    }
+
+    /// Whether to ask [`Self::is_locked`] before [`Session::try_lock`]. RabbitMQ's refusal of a lock is long, and closes the
+    /// connection with an internal error if it quotes a non-ASCII name. With very long names, so does the error for a free lock.
+    pub fn needs_lock_check(&self, name: &ShortText) -> Result<bool, Error> {
+        let quoted = parse_uri(&self.url)?.vhost + name.as_str();
+        Ok(!quoted.is_ascii() && quoted.len() <= MAX_QUOTED_BYTES)
+    }
+
+    /// Whether somebody has a lock. Asks on a connection of its own, and does not take the lock: the broker would release it
+    /// only some time after that connection has closed.
+    pub async fn is_locked(&self, name: &ShortText) -> Result<bool, Error> {
+        let session = self.connect("message-hub bridge: lock check".to_owned()).await?;
+        let found = session.consumer_count(name).await;
+        session.close().await;
+
+        match found {
+            Err(error) if error.is_locked_queue() || error.is_internal_error() => Ok(true),
+            Err(error) if error.is_missing_queue() => Ok(false),
+            found => found.map(|_| false),
         }
     }
 }
