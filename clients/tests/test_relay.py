@@ -305,20 +305,18 @@ def test_each_committed_row_arrives_once_and_in_order_while_all_are_killed(outbo
 
 
 @only_sqlite
-@pytest.mark.parametrize("obstacle", ["scope", "release"])
+@pytest.mark.parametrize("release", ["this", "last"])
 def test_a_saga_waits_for_a_relay_that_can_start_it_and_a_repeat_starts_no_second(
-    server, outbox, target, obstacle
+    server, outbox, target, release
 ):
     action = {"message_type": "t", "content": "step"}
     steps = [{"name": "pay", "target_service": target.service, "action": action}]
     row = json.dumps({"saga": {"steps": steps}, "idempotency_key": target.service})
     outbox.insert(row, message(target, "plain"))
 
-    if obstacle == "scope":
-        unable = outbox.relay(server.env | {"MESSAGE_HUB_TOKEN": token(server, "shop")})
-    else:
-        unable = outbox.relay(server.env, program=os.environ["MESSAGE_HUB_RELEASED"])
-    with unable:
+    program = "message-hub" if release == "this" else os.environ["MESSAGE_HUB_RELEASED"]
+    without_scope = server.env | {"MESSAGE_HUB_TOKEN": token(server, "shop")}
+    with outbox.relay(without_scope, program=program):
         outbox.wait_for("refused")
     assert contents(target) == ["plain"]
 

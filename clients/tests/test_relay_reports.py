@@ -5,7 +5,7 @@ import time
 import pytest
 
 from relays import IS_LONG, LISTEN, REPORTS, assert_rows_pass, drain, message, only_sqlite, proxy_to, token
-from support import pull_service, unique_name, until
+from support import http, http_server, pull_service, unique_name, until
 
 
 class Sender:
@@ -137,8 +137,25 @@ def test_rows_pass_while_a_report_hangs(server, outbox, target):
 
 
 @only_sqlite
-def test_rows_reach_a_hub_of_the_last_release_which_takes_no_reports(released_server, outbox):
-    with proxy_to(released_server) as proxy, outbox.relay(proxy.env, LISTEN) as relay:
-        until(lambda: any(one.url.path == REPORTS and one.is_error for one in proxy.responses))
-        assert_rows_pass(outbox, pull_service(released_server))
+def test_rows_reach_a_hub_that_takes_no_reports(server, outbox, target):
+    reports = []
+
+    def without_reports(path, headers, body):
+        if path != REPORTS:
+            return http.post(server.url + path, headers=headers, content=body)
+        reports.append(body)
+        return 404
+
+    with (
+        http_server(without_reports) as url,
+        outbox.relay(server.env | {"MESSAGE_HUB_URL": url}, LISTEN) as relay,
+    ):
+        until(lambda: reports)
+        assert_rows_pass(outbox, target)
         assert relay.is_ready()
+
+
+@only_sqlite
+def test_rows_reach_a_hub_of_the_last_release(released_server, outbox):
+    with outbox.relay(released_server.env):
+        assert_rows_pass(outbox, pull_service(released_server))

@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from message_hub import Hub
+from relays import proxy_to
 from support import http_server, pull_service, service, unique_name, until
 
 WAYS = ["send", "publish", "request", "batch", "saga", "transaction", "held", "table", "table-saga"]
@@ -62,6 +64,9 @@ def test_a_repeat_with_another_tenant_or_none_is_still_a_repeat(hub, forwarder, 
     assert hub.call("GET", f"/messages/{first['send']}")["tenant"] == "acme"
 
 
-def test_a_hub_that_knows_no_tenants_accepts_a_send_without_one(released_server):
-    hub = pull_service(released_server)
-    assert hub.send(hub.service, "t", None, tenant=None)
+def test_a_send_without_a_tenant_leaves_out_the_field_that_older_hubs_refuse(server):
+    with proxy_to(server) as proxy, Hub("tester", url=proxy.url, token=server.token) as hub:
+        hub.send(pull_service(server).service, "t", None, tenant=None)
+
+    [response] = proxy.responses
+    assert "tenant" not in json.loads(response.request.content)

@@ -104,7 +104,7 @@ async fn store(cluster: &Cluster) -> anyhow::Result<Value> {
     Ok(cluster.client.get(&format!("{url}/api/v1/cluster")).await?.success()?.body["store"].take())
 }
 
-/// Makes the calls that need the formats of versions 0.3 and 0.4.
+/// Makes the calls that need the formats of versions 0.3 to 0.5.
 async fn use_released_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiResponse>> {
     let url = cluster.urls()?.first().cloned().context("a node")?;
     let message = |field: &str, value: Value| json!({ "target_service": TARGETS[0], "message_type": "t", "content": 1, field: value });
@@ -119,6 +119,7 @@ async fn use_released_features(cluster: &Cluster) -> anyhow::Result<Vec<ApiRespo
         (Method::PUT, "topics/events/subscriptions/puller", None),
         (Method::POST, "messages", Some(message("ordering_key", json!("key")))),
         (Method::POST, "messages", Some(message("keep_reply", json!(true)))),
+        (Method::POST, "messages", Some(message("tenant", json!("acme")))),
         (Method::POST, "services/puller/receive", None),
     ] {
         responses

@@ -21,13 +21,15 @@ pub enum Formats {
     V0_4,
     /// Version 0.5 and later.
     V0_5,
+    /// Version 0.6 and later.
+    V0_6,
 }
 
 impl Formats {
     /// The formats of this version.
-    pub const NEWEST: Self = Self::V0_5;
+    pub const NEWEST: Self = Self::V0_6;
 
-    const ALL: [Self; 5] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
+    const ALL: [Self; 6] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6];
 
     /// The first version of the hub that can read them.
     #[must_use]
@@ -38,6 +40,7 @@ impl Formats {
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
             Self::V0_5 => "0.5.0",
+            Self::V0_6 => "0.6.0",
         }
     }
 
@@ -113,8 +116,9 @@ mod tests {
             ("0.3.0", Formats::V0_3),
             ("0.4.0", Formats::V0_4),
             ("0.5.0", Formats::V0_5),
-            ("0.10.0", Formats::V0_5),
-            ("1.0.0", Formats::V0_5),
+            ("0.6.0", Formats::V0_6),
+            ("0.10.0", Formats::V0_6),
+            ("1.0.0", Formats::V0_6),
             ("", Formats::V0_1),
             ("main", Formats::V0_1),
         ] {

@@ -116,12 +116,12 @@ mod tests {
     fn an_upgrade_can_be_finished_once_no_old_node_is_left() {
         let mut cluster = Cluster::default();
         let old = Formats::V0_2;
-        let new = Formats::V0_5;
+        let new = Formats::V0_6;
         assert_eq!(cluster.admit(1, "0.2.0"), (false, old));
         assert_eq!(cluster.admit(2, "0.2.0"), (false, old));
-        assert_eq!(cluster.admit(1, "0.5.0"), (false, old));
+        assert_eq!(cluster.admit(1, "0.6.0"), (false, old));
         assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, old));
-        assert_eq!(cluster.admit(2, "0.5.0"), (true, old));
+        assert_eq!(cluster.admit(2, "0.6.0"), (true, old));
         assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, new));
         assert_eq!(cluster.apply(Command::FinishUpgrade(old)), (false, new));
     }
@@ -163,8 +163,8 @@ mod tests {
         let mut cluster = Cluster::default();
         cluster.admit(1, "0.1.0");
         cluster.admit(1, "0.2.0");
-        assert_eq!(cluster.admit(1, "0.5.0"), (true, Formats::V0_1));
-        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_5)), (false, Formats::V0_5));
+        assert_eq!(cluster.admit(1, "0.6.0"), (true, Formats::V0_1));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_6)), (false, Formats::V0_6));
         let state = cluster.machine.state();
         assert_eq!(state.upgraded_at, Some(state.clock));
     }
@@ -178,8 +178,8 @@ mod tests {
             cluster.apply(Command::FinishUpgrade(Formats::V0_2));
             let before = cluster.machine.state().upgraded_at;
             assert_eq!(before.is_some(), founder == "0.1.0");
-            cluster.admit(1, "0.5.0");
-            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_5)), (false, Formats::V0_5));
+            cluster.admit(1, "0.6.0");
+            assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_6)), (false, Formats::V0_6));
             assert_eq!(cluster.machine.state().upgraded_at, before, "{founder}");
         }
     }
