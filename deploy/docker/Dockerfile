@@ -17,7 +17,7 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,id=message-hub-${RUST},target=/source/target \
     mkdir /files \
  && python3 deploy/packages/notices.py >/files/THIRD-PARTY-NOTICES.txt \
- && cargo build --profile dist --locked \
+ && cargo build --profile dist -p message-hub --locked \
  && cp target/dist/message-hub LICENSE /files
 
 FROM ${BASE} AS program-given

@@ -35,7 +35,8 @@ const UNNAMED: [(&str, &str); 2] = [("hub-raft", "tonic-prost"), ("hub-api", "fl
 fn every_dependency_is_named_by_its_crate() -> anyhow::Result<()> {
     let metadata = workspace()?;
     let mut unused = Vec::new();
-    for package in metadata.workspace_packages() {
+    // That crate has no code.
+    for package in metadata.workspace_packages().into_iter().filter(|one| one.name != "hub-workspace-hack") {
         let folder = package.manifest_path.parent().context("a manifest without a folder")?;
         let mut words = BTreeSet::new();
         for part in ["src", "tests", "examples", "build.rs"] {

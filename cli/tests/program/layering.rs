@@ -60,6 +60,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hub-test-servers",
         ],
     ),
+    // It only turns on features.
+    ("hub-workspace-hack", &["hub-storage"]),
     // These stand outside: they know programs, not their code.
     ("hub-chaos-tests", &["hub-test-servers"]),
     ("hub-test-servers", &[]),

@@ -6,6 +6,7 @@
 mod dependencies;
 mod docs;
 mod failover;
+mod features;
 mod house;
 mod layering;
 mod participant;
