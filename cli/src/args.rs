@@ -13,9 +13,9 @@ use url::Url;
 
 use super::arg_parsers::{self, Addresses};
 use super::context_file::{Context, Contexts};
-use super::{Failure, Output, completers, output, time_args};
+use super::{Failure, Output, completers, dev_discovery, output, time_args};
 
-/// The node that is called if you name none.
+/// The node that is called if you name none, and no `dev` runs.
 const DEFAULT_URL: &str = "http://127.0.0.1:8200";
 
 /// How data is printed.
@@ -85,7 +85,7 @@ pub(crate) struct ClientArgs {
     // The first field, since each later one takes its value out of what was parsed.
     #[command(flatten)]
     typed: ExplicitOptions,
-    /// A node's address; repeat it to fail over to the next one [default: http://127.0.0.1:8200].
+    /// A node's address; repeat it to fail over [default: your `dev`, or http://127.0.0.1:8200].
     #[arg(
         long = "url",
         env = "MESSAGE_HUB_URL",
@@ -124,15 +124,18 @@ impl ClientArgs {
     /// The client that these arguments describe.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let context = self.context()?;
+        let uses_dev = self.uses_dev(context.as_ref())?;
+
         let mut urls = self.urls();
         if let (Some(name), false) = (self.context_name(), urls.is_empty()) {
             output::note(&format!("warning: --url or MESSAGE_HUB_URL overrides the context {name}"));
         }
         if urls.is_empty() {
-            let written =
-                context.as_ref().map_or_else(|| DEFAULT_URL.to_owned(), |context| context.urls.join(","));
+            let written = if uses_dev { dev_discovery::urls() } else { context.clone().map(|one| one.urls) };
+            let written = written.map_or_else(|| DEFAULT_URL.to_owned(), |urls| urls.join(","));
             urls = Addresses::all(&[Addresses::parse(&written).map_err(Failure::Usage)?]);
         }
+
         let ca_file =
             self.ca_file.clone().filter(|path| self.applies("ca_file") && !path.as_os_str().is_empty());
         let ca_file = ca_file.or_else(|| context.as_ref().and_then(|context| context.ca_file.clone()));
@@ -151,8 +154,28 @@ impl ClientArgs {
         })?;
         if let Some(path) = token_file {
             client = client.with_token_file(path);
+        } else if uses_dev {
+            client = client.with_token_lookup(dev_discovery::token_for);
         }
         Ok(client.telling(output::note))
+    }
+
+    /// Whether to look for a running `dev`. Any address, context, token or token file turns that off.
+    fn uses_dev(&self, context: Option<&Context>) -> Result<bool, Failure> {
+        let setting = if !self.urls().is_empty() {
+            "--url or MESSAGE_HUB_URL"
+        } else if context.is_some() {
+            "a context"
+        } else if self.given_token().is_some() {
+            "--token or MESSAGE_HUB_TOKEN"
+        } else if self.token_file_with(context)?.is_some() {
+            "--token-file or MESSAGE_HUB_TOKEN_FILE"
+        } else {
+            return Ok(true);
+        };
+
+        dev_discovery::turn_off(setting);
+        Ok(false)
     }
 
     /// The addresses that were given.
@@ -217,6 +240,10 @@ impl ClientArgs {
     /// The token, if there is one.
     pub(crate) async fn token(&self) -> Result<Option<SecretString>, Failure> {
         let context = self.context()?;
+        if self.uses_dev(context.as_ref())? {
+            return dev_discovery::token().map_err(Failure::failed);
+        }
+
         match self.token_file_with(context.as_ref())? {
             Some(path) => Ok(Some(read_token_file(&path).await?)),
             None => self.resolve_token(context.as_ref()),

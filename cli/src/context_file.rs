@@ -1,12 +1,12 @@
 //! Contexts: the clusters that a user works with, by name, in a file that only the user can read.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use hub_core::parse;
+use hub_devtools::private_file;
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
@@ -104,15 +104,7 @@ impl Contexts {
     }
 
     fn write(&self, path: &Path) -> std::io::Result<()> {
-        if let Some(folder) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        }
-        let fresh = path.with_extension("new");
-        let _from_an_earlier_try = fs::remove_file(&fresh);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
-        file.write_all(serde_json::to_string_pretty(self)?.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&fresh, path)
+        private_file::write(path, &serde_json::to_vec_pretty(self)?)
     }
 
     /// The context of this name.

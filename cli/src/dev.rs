@@ -13,13 +13,15 @@ use hub_devtools::pluralize;
 use hub_node::config::file_name;
 use indicatif::{ProgressBar, ProgressStyle};
 use message_hub_client::{Call, Client, ClusterView, source};
-use secrecy::SecretString;
+use secrecy::{ExposeSecret as _, SecretString};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::args::read_ca_file;
-use super::context_file::config_folder;
+use super::context_file::{Contexts, config_folder};
+use super::dev_discovery::{DevHub, Registration};
+use super::dev_screen::Welcome;
 use super::dev_settings::{Variables, for_nodes, ignored, warn_ignored};
 use super::{Failure, arg_parsers, dev_screen, output};
 
@@ -103,6 +105,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ready_timeout: Duration::from_secs(60),
         authorities: read_ca_file(args.ca_file.as_deref())?,
     };
+
+    // The SDKs' test servers run `dev` without HOME, so that no other client finds them.
+    let registration =
+        config_folder().and_then(|folder| warn_if_not_discoverable(Registration::begin(folder)));
+
     output::note(&format!("starting {}…", pluralize(options.nodes, "node")));
     // When this is dropped, the nodes end and the folder is removed.
     let cluster = tokio::select! {
@@ -111,7 +118,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let client = cluster.client().map_err(Failure::failed)?;
     let view = client.send(Call::get("/api/v1/cluster")).await?.json::<ClusterView>()?;
-    dev_screen::print_welcome(&cluster, &view, !args.no_demo, began.elapsed())?;
+
+    let hub = connection_details(&cluster)?;
+    let registration = registration.filter(|one| warn_if_not_discoverable(one.publish(&hub)).is_some());
+    let is_discoverable = registration.is_some() && !warn_if_context_is_current();
+    let welcome = Welcome { hub: &hub, has_demo: !args.no_demo, is_discoverable, took: began.elapsed() };
+    dev_screen::print_welcome(&cluster, &view, &welcome)?;
+
     let demo = if args.no_demo {
         Demo::park(&cluster).await.map_err(Failure::failed)?;
         None
@@ -121,6 +134,33 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut session = Session::new(cluster, demo, !args.no_restart, &client, view)?;
     session.watch(&mut stop).await?;
     session.shutdown(&mut stop).await
+}
+
+/// The URLs of the nodes, and a token with all scopes.
+fn connection_details(cluster: &DevCluster) -> Result<DevHub, Failure> {
+    let sender = dev_screen::SENDER.parse().map_err(Failure::failed)?;
+    let token = cluster.token(&sender).map_err(Failure::failed)?;
+    Ok(DevHub {
+        urls: cluster.urls().iter().map(|url| url.as_str().trim_end_matches('/').to_owned()).collect(),
+        token: token.unwrap_or_default().expose_secret().to_owned(),
+    })
+}
+
+/// `dev` also runs where clients cannot find it. They then need the variables that it prints.
+fn warn_if_not_discoverable<T>(result: std::io::Result<T>) -> Option<T> {
+    result
+        .inspect_err(|error| {
+            output::note(&format!("warning: clients will not find this cluster by themselves: {error}"));
+        })
+        .ok()
+}
+
+/// A current context keeps the command line at another cluster, which may be in production.
+fn warn_if_context_is_current() -> bool {
+    // A command that reads a damaged file of contexts reports that itself.
+    let Ok(Contexts { current: Some(name), .. }) = Contexts::load() else { return false };
+    output::note(&format!("warning: commands use the context {name}, unless you set the variables below"));
+    true
 }
 
 /// The key for clusters in temporary folders. `dev` also runs where it cannot be kept, such as in a read-only container.

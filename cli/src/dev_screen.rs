@@ -8,18 +8,29 @@ use hub_devtools::demo_topic::TOPIC;
 use hub_devtools::dev_cluster::DevCluster;
 use hub_devtools::pluralize;
 use message_hub_client::ClusterView;
-use secrecy::ExposeSecret as _;
 
 use super::{Exit, Failure, Output, output};
 
 use crate::args::Format;
+use crate::dev_discovery::DevHub;
+
+/// The service that the printed token speaks for.
+pub(super) const SENDER: &str = "operator";
+
+/// How the start went.
+pub(super) struct Welcome<'a> {
+    pub(super) hub: &'a DevHub,
+    pub(super) has_demo: bool,
+    /// Whether clients find the cluster without variables.
+    pub(super) is_discoverable: bool,
+    pub(super) took: Duration,
+}
 
 /// Where everything is, and what to try.
 pub(super) fn print_welcome(
     cluster: &DevCluster,
     view: &ClusterView,
-    demo: bool,
-    took: Duration,
+    welcome: &Welcome,
 ) -> Result<(), Failure> {
     let count = cluster.nodes().len();
     let are = if count == 1 { "is" } else { "are" };
@@ -27,7 +38,7 @@ pub(super) fn print_welcome(
     let head = format!(
         "{} {are} up after {:.1} s. Data and logs: {} ({fate})\n",
         pluralize(count, "node"),
-        took.as_secs_f64(),
+        welcome.took.as_secs_f64(),
         cluster.path().display()
     );
     output::print(head.as_bytes())?;
@@ -37,7 +48,7 @@ pub(super) fn print_welcome(
         &rows,
         &serde_json::Value::Null,
     )?;
-    output::print(example_commands(cluster, demo)?.as_bytes())
+    output::print(example_commands(cluster, welcome)?.as_bytes())
 }
 
 fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<String>> {
@@ -54,9 +65,9 @@ fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<
     ])
 }
 
-fn example_commands(cluster: &DevCluster, demo: bool) -> Result<String, Failure> {
-    let urls: Vec<String> =
-        cluster.urls().iter().map(|url| url.as_str().trim_end_matches('/').to_owned()).collect();
+fn example_commands(cluster: &DevCluster, welcome: &Welcome) -> Result<String, Failure> {
+    let DevHub { urls, token } = welcome.hub;
+    let token = Some(token).filter(|token| !token.is_empty());
     let (Some(first), Some(last)) = (urls.first(), urls.last()) else {
         return Err(Failure::Reported(Exit::Failed));
     };
@@ -65,10 +76,19 @@ fn example_commands(cluster: &DevCluster, demo: bool) -> Result<String, Failure>
     } else {
         ("\nSend a message through any node:", "\nKill a node and watch the others carry on:")
     };
-    let sender = "operator";
-    let name = sender.parse().map_err(Failure::failed)?;
-    let token = cluster.token(&name).map_err(Failure::failed)?;
-    let token = token.as_ref().map(|token| token.expose_secret());
+    // With its path, since the folder of a fresh build is not in the shell's PATH.
+    let program = cluster.nodes().first().map(|node| node.program().display().to_string());
+    let program = hub_types::shell::quote(&program.unwrap_or_default());
+    let mut commands = format!("  {program} cluster status");
+    if welcome.has_demo {
+        commands += &format!("\n  {program} topics get {TOPIC}   # a topic with two subscribers");
+    }
+
+    let mut variables = format!("  export MESSAGE_HUB_URL={}", urls.join(","));
+    if let Some(token) = token {
+        variables += &format!("\n  export MESSAGE_HUB_TOKEN={token}");
+    }
+
     let mut text = String::new();
     let mut put = |line: &str| {
         // Writing to a string cannot fail.
@@ -77,27 +97,27 @@ fn example_commands(cluster: &DevCluster, demo: bool) -> Result<String, Failure>
     put(send);
     put(&format!(
         "  curl -sS '{last}/api/v1/messages{}' \\",
-        if demo { "" } else { "?allow_unregistered=true" }
+        if welcome.has_demo { "" } else { "?allow_unregistered=true" }
     ));
     if let Some(token) = token {
         put(&format!("    -H 'Authorization: Bearer {token}' \\"));
     }
     put("    -H 'Content-Type: application/json' \\");
     put(&format!(
-        "    -d '{{\"sender_service\":\"{sender}\",\"target_service\":\"demo\",\"message_type\":\"greeting\",\"content\":{{\"text\":\"hello\"}}}}'"
+        "    -d '{{\"sender_service\":\"{SENDER}\",\"target_service\":\"demo\",\"message_type\":\"greeting\",\"content\":{{\"text\":\"hello\"}}}}'"
     ));
-    put("\nOr by command line, in another terminal:");
-    put(&format!("  export MESSAGE_HUB_URL={}", urls.join(",")));
-    if let Some(token) = token {
-        put(&format!("  export MESSAGE_HUB_TOKEN={token}"));
+
+    if welcome.is_discoverable {
+        put("\nThe command line and the SDKs find this cluster by themselves. In another terminal:");
+        put(&commands);
+        put("\nOther users and other programs need:");
+        put(&variables);
+    } else {
+        put("\nOr by command line, in another terminal:");
+        put(&variables);
+        put(&commands);
     }
-    // With its path, since the folder of a fresh build is not in the shell's PATH.
-    let program = cluster.nodes().first().map(|node| node.program().display().to_string());
-    let program = hub_types::shell::quote(&program.unwrap_or_default());
-    put(&format!("  {program} cluster status"));
-    if demo {
-        put(&format!("  {program} topics get {TOPIC}   # a topic with two subscribers"));
-    }
+
     put(kill);
     // The first node comes last, since the page in the browser comes from it.
     for (position, node) in cluster.nodes().iter().enumerate().rev() {

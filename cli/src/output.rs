@@ -14,7 +14,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::args::Format;
-use super::{Exit, Failure};
+use super::{Exit, Failure, dev_discovery};
 
 /// A column of a table, or a line of one item: its title and the JSON pointer to its value.
 pub(crate) type Column = (&'static str, &'static str);
@@ -278,8 +278,15 @@ fn print_with_remedy(failure: &Failure, given: Option<&str>) {
             note(&format!("error: {message}"));
             if let (Failure::Idempotent(_), Error::Unknown { key, .. }) = (failure, error) {
                 note(&format!("cure: repeat the command with --idempotency-key {key}: it takes effect once"));
+            } else if let Some(remedy) =
+                dev_discovery::stale_file_remedy().filter(|_| lacks_hub_or_token(error))
+            {
+                note(&format!("cure: {remedy}"));
             } else if let Some(remedy) = given.or_else(|| remedy(failure, error, &message)) {
                 note(&format!("cure: {remedy}"));
+            }
+            if let Some(unused) = dev_discovery::unused_dev_note().filter(|_| lacks_hub_or_token(error)) {
+                note(&format!("note: {unused}"));
             }
             if let Some(code) = error.problem().map(|problem| &problem.code).filter(|code| !code.is_empty()) {
                 note(&format!("see: message-hub explain {code}"));
@@ -305,6 +312,10 @@ fn remedy(failure: &Failure, error: &Error, message: &str) -> Option<&'static st
         Some("correct the name; `message-hub services list` shows all")
     } else if is_foreign_response(error) {
         Some("check the URL: another program may listen there")
+    } else if matches!(error, Error::Unreachable { .. }) && dev_discovery::found_nothing() {
+        Some(
+            "start a hub, for example with `message-hub dev`, or name its nodes with --url or MESSAGE_HUB_URL",
+        )
     } else if let (Failure::DefaultNode(_), Error::Unreachable { .. }) = (failure, error) {
         Some("give the node's id, which `message-hub cluster status` shows: then another node can answer")
     } else if matches!(error, Error::Unreachable { tried: 1, .. }) {
@@ -312,6 +323,13 @@ fn remedy(failure: &Failure, error: &Error, message: &str) -> Option<&'static st
     } else {
         None
     }
+}
+
+/// Whether no hub has responded, or one that needs a token.
+fn lacks_hub_or_token(error: &Error) -> bool {
+    matches!(error, Error::Unreachable { .. })
+        || is_foreign_response(error)
+        || error.problem().is_some_and(|problem| problem.status == 401)
 }
 
 /// Whether the URL seems to lead to another program. Refusals of another kind can also come from a proxy in front of the hub.

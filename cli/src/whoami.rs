@@ -1,10 +1,11 @@
 //! `whoami`: says who a token is, what it may do, and which grants have given that.
 
 use message_hub_client::Call;
+use secrecy::ExposeSecret as _;
 
-use super::Failure;
 use super::args::ClientArgs;
 use super::output::{self, Column};
+use super::{Failure, dev_discovery};
 
 const FIELDS: &[Column] = &[
     ("subject", "/subject"),
@@ -27,11 +28,18 @@ const GRANTS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
+    /// Only print the token that commands send, for use with another program such as curl.
+    #[arg(long)]
+    show_token: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    if args.show_token {
+        return show_token(&args.client).await;
+    }
+
     let body = args.client.client()?.send(Call::get("/api/v1/session")).await?.body;
     let output = args.client.output();
     if !output.is_table() {
@@ -50,4 +58,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         output::note("this hub needs no token");
     }
     Ok(())
+}
+
+async fn show_token(client: &ClientArgs) -> Result<(), Failure> {
+    let token = client.token().await?.ok_or_else(|| {
+        let reason = dev_discovery::stale_file_remedy()
+            .unwrap_or_else(|| "none is configured, and none comes from a running `dev`".to_owned());
+        Failure::failed(anyhow::anyhow!("there is no token: {reason}"))
+    })?;
+    output::print(token.expose_secret().as_bytes())
 }

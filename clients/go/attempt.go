@@ -21,7 +21,7 @@ var errNoResponse = errors.New("no response")
 
 // attempt makes one request to one node, and returns the body of a success.
 func (c *Client) attempt(ctx context.Context, node string, call call, timeout time.Duration) ([]byte, *callFailure) {
-	token, err := c.tokens.token(ctx)
+	token, err := c.tokens.token(ctx, node)
 	if err != nil {
 		return nil, &callFailure{cause: err}
 	}

@@ -34,6 +34,7 @@ type Config struct {
 	Service string
 
 	// URL names the nodes, separated by commas. The default is MESSAGE_HUB_URL, or else http://127.0.0.1:8200.
+	// With neither an address nor a token, the client calls the `message-hub dev` that this user runs.
 	URL string
 
 	// Token is called for each request, also concurrently. The default is MESSAGE_HUB_TOKEN, or else the
@@ -66,11 +67,18 @@ func NewClient(config Config) (*Client, error) {
 		return nil, errors.New("Config.Timeout must not be negative")
 	}
 
-	nodes, err := parseNodes(cmp.Or(config.URL, getenv("MESSAGE_HUB_URL"), defaultURL))
+	tokens, err := newTokenSource(config.Token)
 	if err != nil {
 		return nil, err
 	}
-	tokens, err := newTokenSource(config.Token)
+
+	urls, proxy := cmp.Or(config.URL, getenv("MESSAGE_HUB_URL")), http.ProxyFromEnvironment
+	if dev := newDevDiscovery(config); dev != nil {
+		// The token of dev must not pass through a proxy.
+		urls, tokens, proxy = dev.urls(), dev, nil
+	}
+
+	nodes, err := parseNodes(cmp.Or(urls, defaultURL))
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +93,7 @@ func NewClient(config Config) (*Client, error) {
 		timeout: cmp.Or(config.Timeout, defaultTimeout),
 		tokens:  tokens,
 		transport: &http.Transport{
-			Proxy:               http.ProxyFromEnvironment,
+			Proxy:               proxy,
 			DialContext:         (&net.Dialer{Timeout: connectTimeout}).DialContext,
 			TLSClientConfig:     &tls.Config{RootCAs: roots},
 			TLSHandshakeTimeout: connectTimeout,

@@ -60,7 +60,7 @@ func (c *Client) Consume(ctx context.Context, receiver *Receiver, config Consume
 		return errors.New("the receiver has no handler, so every message would become a dead letter")
 	}
 	if file, ok := c.tokens.(*tokenFile); ok {
-		if _, err := file.token(ctx); err != nil {
+		if _, err := file.token(ctx, ""); err != nil {
 			return notAccepted(err)
 		}
 	}

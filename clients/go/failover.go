@@ -25,6 +25,9 @@ func (c *Client) do(ctx context.Context, call call, result any) error {
 
 	body, failed := c.tryNodes(ctx, call)
 	if failed != nil {
+		if dev, ok := c.tokens.(*devDiscovery); ok {
+			failed.cause = dev.explain(failed.cause)
+		}
 		return callError(ctx, call, failed)
 	}
 

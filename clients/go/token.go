@@ -15,8 +15,8 @@ import (
 )
 
 type tokenSource interface {
-	// token is empty for a hub without authentication.
-	token(context.Context) (string, error)
+	// token is for a request to this node. It is empty for a hub without authentication.
+	token(ctx context.Context, node string) (string, error)
 }
 
 func newTokenSource(custom tokenFunc) (tokenSource, error) {
@@ -45,13 +45,13 @@ func parseToken(text string) (string, error) {
 
 type fixedToken string
 
-func (t fixedToken) token(context.Context) (string, error) {
+func (t fixedToken) token(context.Context, string) (string, error) {
 	return string(t), nil
 }
 
 type tokenFunc func(context.Context) (string, error)
 
-func (f tokenFunc) token(ctx context.Context) (string, error) {
+func (f tokenFunc) token(ctx context.Context, _ string) (string, error) {
 	text, err := f(ctx)
 	if err != nil {
 		return "", fmt.Errorf("the token function failed: %w", err)
@@ -69,7 +69,7 @@ type tokenFile struct {
 }
 
 // token returns the last token if the file is missing or empty, as it can be during a renewal.
-func (f *tokenFile) token(context.Context) (string, error) {
+func (f *tokenFile) token(context.Context, string) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

@@ -8,6 +8,7 @@ pub mod demo_topic;
 pub mod dev_cluster;
 mod note;
 pub mod participant_check;
+pub mod private_file;
 pub mod token;
 
 pub use note::{note, pluralize, printable};

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::prepare::MessagePreparer;
 use super::{batches, show_accepted, with_wait};
 use crate::arg_parsers::json_text;
-use crate::{Exit, Failure, Output, completers, output, time_args, token, unregistered};
+use crate::{Exit, Failure, Output, completers, dev_discovery, output, time_args, token, unregistered};
 
 /// Send a message, or all messages of a file.
 #[derive(Debug, clap::Args)]
@@ -151,9 +151,9 @@ fn path(base: &str, allow_unregistered: bool) -> String {
 
 fn build_call(message: &Send, subject: Option<String>) -> Result<Call, Failure> {
     if message.sender.is_none() && subject.is_none() {
-        return Err(Failure::Usage(
-            "the sender is missing: give --sender, or a token that names a service".to_owned(),
-        ));
+        let remedy = dev_discovery::stale_file_remedy()
+            .unwrap_or_else(|| "give --sender, or a token that names a service".to_owned());
+        return Err(Failure::Usage(format!("the sender is missing: {remedy}")));
     }
 
     let mut path = path("/api/v1/messages", message.allow_unregistered);

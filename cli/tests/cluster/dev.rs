@@ -1,8 +1,9 @@
-//! `dev` with real processes: its nodes take settings from the environment, and the demo leaves nothing behind that fails.
+//! `dev` with real processes: its nodes take settings from the environment, commands find it, and the demo leaves
+//! nothing behind that fails.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -83,6 +84,74 @@ impl Dev {
         ensure!(status.success(), "{status}: {stderr}");
         Ok(stderr)
     }
+}
+
+/// Runs a command as a user who has only these variables.
+fn run_in(home: &Path, words: &str, variables: &[(&str, &str)]) -> anyhow::Result<Output> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_message-hub"));
+    command.args(words.split(' ')).env_clear().env("HOME", home).envs(variables.iter().copied());
+    Ok(command.output()?)
+}
+
+#[test]
+fn commands_without_settings_find_dev() -> anyhow::Result<()> {
+    let home = tempfile::tempdir()?;
+    let dev = Dev::with_home(home.path(), &["--no-demo"])?;
+
+    // The sender is that of the token.
+    let sent =
+        run_in(home.path(), "messages send --target a --type t --content 1 --allow-unregistered", &[])?;
+    let shown = run_in(home.path(), "whoami --show-token", &[])?;
+    let token = dev.token.clone();
+    dev.stop()?;
+
+    ensure!(sent.status.success(), "{sent:?}");
+    assert_eq!(String::from_utf8(shown.stdout)?.trim(), token);
+    ensure!(!home.path().join(".config/message-hub/dev.json").exists());
+    Ok(())
+}
+
+#[test]
+fn a_command_with_an_address_a_context_or_a_token_does_not_use_dev() -> anyhow::Result<()> {
+    let home = tempfile::tempdir()?;
+    let dev = Dev::with_home(home.path(), &["--no-demo"])?;
+    let token_file = home.path().join("token");
+    std::fs::write(&token_file, "own")?;
+
+    let mut outputs = Vec::new();
+    for variable in [
+        ("MESSAGE_HUB_URL", dev.url.as_str()),
+        ("MESSAGE_HUB_TOKEN", "own"),
+        ("MESSAGE_HUB_TOKEN_FILE", &token_file.to_string_lossy()),
+    ] {
+        outputs.push(run_in(home.path(), "whoami", &[variable])?);
+    }
+    let added = run_in(home.path(), &format!("context add own --url {}", dev.url), &[])?;
+    outputs.push(run_in(home.path(), "whoami --context own", &[])?);
+    dev.stop()?;
+
+    ensure!(added.status.success(), "{added:?}");
+    for output in outputs {
+        // Refused, or nothing listens at the default address.
+        ensure!(matches!(output.status.code(), Some(3 | 5)), "{output:?}");
+        ensure!(String::from_utf8(output.stderr)?.contains("`message-hub dev` is running, but"));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_command_that_fails_after_dev_was_killed_names_the_stale_file() -> anyhow::Result<()> {
+    let home = tempfile::tempdir()?;
+    let mut dev = Dev::with_home(home.path(), &["--no-demo", "--data", &home.path().to_string_lossy()])?;
+    dev.child.kill()?;
+    dev.child.wait()?;
+
+    for words in ["services list", "messages send --target a --type t --content 1", "whoami --show-token"] {
+        let output = run_in(home.path(), words, &[])?;
+        let stderr = String::from_utf8(output.stderr)?;
+        ensure!(stderr.contains("dev.json was ignored") && !stderr.contains(&dev.url), "{words}: {stderr}");
+    }
+    Ok(())
 }
 
 #[test]

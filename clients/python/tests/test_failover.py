@@ -71,7 +71,7 @@ def test_an_error_says_whether_any_attempt_may_have_succeeded(first, last, expec
 def test_addresses_and_tokens_work_as_people_paste_them():
     config = Config.load('"hub-1:8200/, https://user:password@hub-2/api/v1"\r\n', "'Bearer abc'\n", 1, None)
     assert config.urls == ["http://hub-1:8200", "https://hub-2"]
-    assert config.authorization() == {"Authorization": "Bearer abc"}
+    assert config.authorization(config.urls[0]) == {"Authorization": "Bearer abc"}
 
 
 @pytest.mark.parametrize("path", ["/services/a/test", "/cluster/transfer-leader"])

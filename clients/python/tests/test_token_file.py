@@ -39,7 +39,7 @@ def load(token=None):
 
 
 def token_of(config):
-    return config.authorization()["Authorization"].removeprefix("Bearer ")
+    return config.authorization(config.urls[0])["Authorization"].removeprefix("Bearer ")
 
 
 def until(condition):

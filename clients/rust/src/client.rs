@@ -12,7 +12,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
 use hyper::{HeaderMap, Method, Request};
 use url::Url;
 
-use super::credentials::Credentials;
+use super::credentials::{Credentials, TokenLookup};
 use super::options::Connector;
 use super::{Answer, Call, Error, Problem, source};
 
@@ -185,6 +185,13 @@ impl Client {
         Self { credentials: Credentials::file(path.into()), ..self.clone() }
     }
 
+    /// The same client, which calls `lookup` for the token of each request. If that fails, the request is not sent, and
+    /// the node counts as unreachable.
+    #[must_use]
+    pub fn with_token_lookup(&self, lookup: TokenLookup) -> Self {
+        Self { credentials: Credentials::Lookup(lookup), ..self.clone() }
+    }
+
     /// The same client with another timeout for each call.
     #[must_use]
     pub fn within(&self, timeout: Duration) -> Self {
@@ -354,7 +361,10 @@ impl Client {
             return Ok(NodeOutcome::NotSent(format!("{url}: not asked, since the timeout has passed")));
         }
         let share = left.div_f64(nodes_left.max(1) as f64);
-        let request = self.request(call, url, key).await?;
+        let request = match self.request(call, url, key).await {
+            Err(Error::Unreachable { last, .. }) => return Ok(NodeOutcome::NotSent(last)),
+            request => request?,
+        };
         let exchange = async {
             let response = match self.connector.request(request).await {
                 Ok(response) => response,
@@ -395,7 +405,7 @@ impl Client {
             .method(call.method.clone())
             .uri(target)
             .header(ACCEPT, "application/json, application/problem+json");
-        if let Some(authorization) = self.credentials.header().await? {
+        if let Some(authorization) = self.credentials.header(url).await? {
             request = request.header(AUTHORIZATION, authorization);
         }
         for (name, value) in &self.headers {

@@ -1,4 +1,4 @@
-//! The bearer token of a client: a fixed one, or the current content of a file.
+//! The bearer token of a client: a fixed one, the current content of a file, or what a function returns.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,13 +7,18 @@ use hub_types::parse;
 use hyper::header::HeaderValue;
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::sync::Mutex;
+use url::Url;
 
 use super::Error;
+
+/// Returns the token for a request to the node at this URL, or `None` to send no token.
+pub type TokenLookup = fn(&Url) -> std::io::Result<Option<SecretString>>;
 
 #[derive(Clone, Debug)]
 pub(super) enum Credentials {
     Fixed(Option<HeaderValue>),
     File { path: Arc<Path>, last: Arc<Mutex<Option<HeaderValue>>> },
+    Lookup(TokenLookup),
 }
 
 impl Credentials {
@@ -26,10 +31,16 @@ impl Credentials {
         Self::File { path: path.into(), last: Arc::default() }
     }
 
-    /// The value of `Authorization` for the next request.
-    pub(super) async fn header(&self) -> Result<Option<HeaderValue>, Error> {
+    /// The value of `Authorization` for the next request to this node. [`Error::Unreachable`] means that the
+    /// node cannot be called now.
+    pub(super) async fn header(&self, node: &Url) -> Result<Option<HeaderValue>, Error> {
         let (path, last) = match self {
             Self::Fixed(header) => return Ok(header.clone()),
+            Self::Lookup(lookup) => {
+                let token = lookup(node)
+                    .map_err(|error| Error::Unreachable { last: format!("{node}: {error}"), tried: 1 })?;
+                return token.map(|token| bearer_header(token.expose_secret())).transpose();
+            }
             Self::File { path, last } => (path, last),
         };
 
@@ -75,15 +86,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("token");
         let credentials = Credentials::file(path.clone());
+        let node = "http://hub:8200".parse().unwrap();
 
-        let error = credentials.header().await.unwrap_err().to_string();
+        let error = credentials.header(&node).await.unwrap_err().to_string();
         assert!(error.contains("/token cannot be read"), "{error}");
 
         for (content, expected) in
             [("one\n", "Bearer one"), ("", "Bearer one"), ("\u{feff}two\r\n", "Bearer two")]
         {
             std::fs::write(&path, content).unwrap();
-            assert_eq!(credentials.header().await.unwrap().unwrap(), expected);
+            assert_eq!(credentials.header(&node).await.unwrap().unwrap(), expected);
         }
     }
 }

@@ -17,7 +17,7 @@ pub use answer::Answer;
 pub use call::{Call, push_query, segment};
 pub use client::Client;
 pub use cluster::{CatchUpView, ClusterView, GroupView, NodeView, StandstillView, UpgradeView};
-pub use credentials::read_token_file;
+pub use credentials::{TokenLookup, read_token_file};
 pub use download::Download;
 pub use error::Error;
 pub use hub_types::access::RevocationInput;

@@ -9,7 +9,10 @@ export interface Logger {
 export interface ClientOptions {
   /** The service as which the client acts. */
   service: string;
-  /** The nodes; default: MESSAGE_HUB_URL, or else `http://127.0.0.1:8200`. */
+  /**
+   * The nodes; default: MESSAGE_HUB_URL, or else `http://127.0.0.1:8200`.
+   * With neither an address nor a token, the client calls the `message-hub dev` that this user runs.
+   */
   url?: string | string[];
   /** A function is called before each request. Default: MESSAGE_HUB_TOKEN, or else MESSAGE_HUB_TOKEN_FILE. */
   token?: string | (() => string | Promise<string>);

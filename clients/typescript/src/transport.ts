@@ -3,6 +3,7 @@
 import { randomBytes } from "node:crypto";
 
 import { inRange, nodeUrls, parseToken, refuseUnknown, type ClientOptions, type Logger } from "./config.js";
+import { DevDiscovery } from "./dev.js";
 import { warnIfInTransaction } from "./direct-writes.js";
 import {
   codes,
@@ -71,15 +72,17 @@ export class Transport {
   readonly logger: Logger;
   readonly timeoutMs: number;
   #urls: string[];
-  #token: NonNullable<ClientOptions["token"]> | TokenFile;
+  #token: NonNullable<ClientOptions["token"]> | TokenFile | DevDiscovery;
   /** The index of the node that is asked first. */
   #preferred = 0;
 
   constructor({ url, token, timeoutMs = 30_000, logger = console, ...rest }: Omit<ClientOptions, "service">) {
     refuseUnknown(rest);
     this.logger = logger;
-    this.#urls = nodeUrls(url);
-    this.#token = token ?? tokenFromEnvironment(logger);
+
+    const dev = !url?.length && token === undefined ? DevDiscovery.fromEnvironment() : undefined;
+    this.#urls = nodeUrls(dev?.urls() ?? url);
+    this.#token = dev ?? token ?? tokenFromEnvironment(logger);
     this.timeoutMs = inRange("timeoutMs", timeoutMs, 1, DAY_MS);
   }
 
@@ -137,6 +140,10 @@ export class Transport {
       await sleep(delayMs, signal);
     }
 
+    if (this.#token instanceof DevDiscovery && (!problem.code || problem.status === 401)) {
+      problem.cure = this.#token.staleFileCure() ?? problem.cure;
+    }
+
     if (problem.code === codes.rolledBack) throw new RolledBackError(describe(problem), problem);
     const text = signal?.aborted ? "the call was aborted" : describe(problem);
     const options = signal?.aborted ? { cause: signal.reason as unknown } : undefined;
@@ -161,7 +168,7 @@ export class Transport {
 
   /** Rejects for a wrong setting: a malformed token, or a file that has never had one. */
   async checkToken(): Promise<void> {
-    if (typeof this.#token !== "function") await this.#currentToken();
+    if (typeof this.#token === "string" || this.#token instanceof TokenFile) await this.#currentToken("");
   }
 
   /** Whether the hub has refused a token that its file may yet replace. */
@@ -169,8 +176,9 @@ export class Transport {
     return this.#token instanceof TokenFile && error instanceof HubError && error.status === 401;
   }
 
-  async #currentToken(): Promise<string> {
+  async #currentToken(url: string): Promise<string> {
     const source = this.#token;
+    if (source instanceof DevDiscovery) return source.tokenFor(url);
     if (source instanceof TokenFile) return source.current();
     return parseToken(typeof source === "string" ? source : await source());
   }
@@ -185,10 +193,10 @@ export class Transport {
       const timeout = isFunction
         ? AbortSignal.timeout(Math.ceil(Math.max(timeoutMs, MIN_ATTEMPT_MS)))
         : undefined;
-      const token = await unlessAborted(this.#currentToken(), timeout);
+      const token = await unlessAborted(this.#currentToken(request.url), timeout);
       if (token) request.headers.authorization = `Bearer ${token}`;
     } catch (error) {
-      if (!isFunction && !(this.#token instanceof TokenFile)) throw error;
+      if (typeof this.#token === "string") throw error;
       const detail = isFunction ? `the token function failed: ${String(error)}` : (error as Error).message;
       return { problem: { detail }, mayHaveSucceeded: false, retryAfterMs: 0, tokenError: error as Error };
     }

@@ -18,7 +18,7 @@ use linux as system;
 use portable as system;
 
 pub use system::{
-    FolderWatcher, HAS_PROCESS_USAGE, file_system, hostname, ignores_hangup, kill_with_parent,
+    FolderWatcher, HAS_PROCESS_USAGE, create_fifo, file_system, hostname, ignores_hangup, kill_with_parent,
     max_open_files, network_traffic, open_direct, port_owner, process_collector, process_usage, since_boot,
     sync_file_system,
 };

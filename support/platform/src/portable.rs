@@ -37,6 +37,18 @@ pub fn open_direct(_path: &Path) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Creates a named pipe that only the user can open.
+///
+/// # Errors
+/// The path exists, or its file system has no named pipes.
+pub fn create_fifo(path: &Path) -> io::Result<()> {
+    let output = Command::new("mkfifo").args(["-m", "600", "--"]).arg(path).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()));
+    }
+    Ok(())
+}
+
 /// Has all file systems write what any program left in memory, and flushes the disk of `folder`. The system need not wait for
 /// those writes, so do not rely on this for durability.
 ///

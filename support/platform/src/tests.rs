@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader};
 use std::net::TcpListener;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -144,4 +145,19 @@ fn what_only_linux_knows_is_absent_elsewhere() {
     let folder = std::env::temp_dir();
     assert!(linux::file_system(&folder).unwrap().is_some());
     assert_eq!(portable::file_system(&folder).unwrap(), None);
+}
+
+#[test]
+fn both_create_a_named_pipe_that_only_the_user_can_open() {
+    for create_fifo in [linux::create_fifo, portable::create_fifo] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pipe");
+
+        create_fifo(&path).unwrap();
+
+        let metadata = path.metadata().unwrap();
+        assert!(metadata.file_type().is_fifo());
+        assert_eq!(metadata.mode() & 0o777, 0o600);
+        assert!(create_fifo(&path).is_err(), "it exists already");
+    }
 }

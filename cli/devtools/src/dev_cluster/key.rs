@@ -1,16 +1,14 @@
 //! The key that signs a cluster's tokens. It is created once, so that they stay valid after a restart.
 
-use std::fs::{self, DirBuilder};
-use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs;
 use std::path::Path;
 
 use base64::Engine as _;
 use message_hub_client::source;
 use secrecy::SecretString;
-use tempfile::NamedTempFile;
 
 use super::Error;
+use crate::private_file;
 
 /// Reads the key in this file of `folder`. If there is none, creates one that only the user can read.
 ///
@@ -28,18 +26,8 @@ pub fn load_or_create_key(folder: &Path, name: &str) -> Result<SecretString, Err
     source::fill(&mut bytes).map_err(|error| Error::Key(error.to_string()))?;
     let text = base64::engine::general_purpose::STANDARD.encode(bytes);
 
-    write_private(folder, &path, &text).map_err(Error::folder(&path))?;
+    private_file::write(&path, text.as_bytes()).map_err(Error::folder(&path))?;
     Ok(text.into())
-}
-
-fn write_private(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-
-    // A temporary file has the mode 0600.
-    let mut file = NamedTempFile::new_in(folder)?;
-    file.write_all(text.as_bytes())?;
-    file.persist(path)?;
-    Ok(())
 }
 
 #[cfg(test)]

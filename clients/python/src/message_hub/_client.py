@@ -36,6 +36,7 @@ class Hub:
 
     `url`, `token` and `ca_file` default to MESSAGE_HUB_URL, MESSAGE_HUB_TOKEN and MESSAGE_HUB_CA_FILE.
     Without a token, it reads the file MESSAGE_HUB_TOKEN_FILE for each request.
+    With none of the addresses and tokens, it calls the `message-hub dev` that this user runs.
     Each call fails over between the nodes, and retries for `timeout` seconds.
     """
 

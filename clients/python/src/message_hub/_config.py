@@ -11,6 +11,7 @@ from weakref import WeakSet
 
 import httpx
 
+from ._dev import DevDiscovery
 from ._errors import HubError
 from ._padding import clean
 from ._tokens import TokenFile, parse_token, token_from_environment
@@ -27,7 +28,7 @@ class TokenError(Exception):
 @dataclass(eq=False)
 class Config:
     urls: list[str]
-    token: Token = field(repr=False)
+    token: Token | DevDiscovery = field(repr=False)
     timeout: float
     ca_file: str | None
     # The index of the node that is asked first.
@@ -39,9 +40,11 @@ class Config:
     ) -> "Config":
         if timeout <= 0:
             raise ValueError("timeout must be more than 0 seconds")
+
+        dev = DevDiscovery.from_environment() if not url and token is None else None
         config = cls(
-            urls=_parse_urls(url or os.environ.get("MESSAGE_HUB_URL", "")),
-            token=token_from_environment() if token is None else token,
+            urls=_parse_urls(dev.urls() if dev else url or os.environ.get("MESSAGE_HUB_URL", "")),
+            token=dev or (token_from_environment() if token is None else token),
             timeout=timeout,
             ca_file=ca_file or clean(os.environ.get("MESSAGE_HUB_CA_FILE", "")) or None,
         )
@@ -49,20 +52,28 @@ class Config:
             _from_environment.add(config)
         return config
 
-    def authorization(self) -> dict[str, str]:
-        if not callable(self.token):
-            return _bearer(self.token)
+    @property
+    def dev(self) -> DevDiscovery | None:
+        """Set if the client has neither an address nor a token."""
+        return self.token if isinstance(self.token, DevDiscovery) else None
+
+    def authorization(self, url: str) -> dict[str, str]:
+        """The headers for a request to this node."""
+        source = self.token
+        if isinstance(source, str):
+            return _bearer(source)
+
         try:
-            return _bearer(self.token())
+            return _bearer(source.token_for(url) if isinstance(source, DevDiscovery) else source())
         except Exception as error:
-            is_file = isinstance(self.token, TokenFile)
-            raise TokenError(str(error) if is_file else f"the token function failed: {error}") from error
+            is_own = isinstance(source, TokenFile | DevDiscovery)
+            raise TokenError(str(error) if is_own else f"the token function failed: {error}") from error
 
     def check_token(self) -> None:
         """Raises for a wrong setting: a malformed token, or a file that has never had one."""
         if isinstance(self.token, TokenFile):
             self.token()
-        elif not callable(self.token):
+        elif isinstance(self.token, str):
             parse_token(self.token)
 
     def awaits_renewal(self, error: Exception) -> bool:

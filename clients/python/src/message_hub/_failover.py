@@ -65,7 +65,8 @@ class Failover:
         """The next attempt."""
         self._token_error = None
         key = header_key(self._call.key)
-        headers = {**self._config.authorization(), "Idempotency-Key": key, "User-Agent": "message-hub-python"}
+        headers = self._config.authorization(self.url)
+        headers |= {"Idempotency-Key": key, "User-Agent": "message-hub-python"}
         if self._body is not None:
             headers["Content-Type"] = "application/json"
         seconds = max(min(self._attempt_timeout, self._deadline - time.monotonic()), _MIN_ATTEMPT_TIME)
@@ -146,6 +147,10 @@ class Failover:
         return delay
 
     def _error(self) -> BaseException:
+        lacks_hub_or_token = "code" not in self._problem or self._problem.get("status") == 401
+        if lacks_hub_or_token and self._config.dev and (cure := self._config.dev.stale_file_cure()):
+            self._problem["cure"] = cure
+
         text = describe(self._problem)
         if self._problem.get("code") == ROLLED_BACK:
             return RolledBackError(text, self._problem)

@@ -37,7 +37,8 @@ class _Clients(Generic[ClientT]):
 
 def _client_factory(client_type: type[ClientT], config: Config) -> Callable[[], _Clients[ClientT]]:
     verify = config.ssl_context()
-    proxies = getproxies()
+    # The token of `dev` must not pass through a proxy.
+    proxies = {} if config.dev else getproxies()
 
     def create(url: str) -> ClientT:
         proxy = proxy_for(httpx.URL(url), proxies)

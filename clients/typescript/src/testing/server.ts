@@ -42,6 +42,7 @@ export class HubServer {
     const folder = await mkdtemp(join(tmpdir(), "message-hub-"));
     const args = ["dev", "--no-demo", "--port=0", `--nodes=${nodes}`, `--data=${join(folder, "data")}`];
     // Little environment: the application's DATABASE_URL or SECRET_KEY is not meant for the hub.
+    // Without HOME, `dev` also writes no file by which other clients would find it.
     const child = spawn(findProgram(), args, { env: { PATH: process.env.PATH } });
     const closed = new Promise((resolve) => child.on("close", resolve));
     const kill = () => void child.kill();

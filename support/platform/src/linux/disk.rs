@@ -1,11 +1,11 @@
-//! File systems, and writes that bypass the page cache.
+//! File systems, named pipes, and writes that bypass the page cache.
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::OFlags;
+use rustix::fs::{CWD, Mode, OFlags};
 
 use crate::FileSystem;
 
@@ -18,6 +18,14 @@ const RAMFS: u64 = 0x8584_58f6;
 /// The file cannot be opened, or the system has no such writes.
 pub fn open_direct(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(path)
+}
+
+/// Creates a named pipe that only the user can open.
+///
+/// # Errors
+/// The path exists, or its file system has no named pipes.
+pub fn create_fifo(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR)?)
 }
 
 /// Waits until the file system of `folder` has written everything that any program left in memory.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-pub use disk::{file_system, open_direct, sync_file_system};
+pub use disk::{create_fifo, file_system, open_direct, sync_file_system};
 pub use network::{hostname, network_traffic, port_owner};
 pub use process::{
     HAS_PROCESS_USAGE, ignores_hangup, kill_with_parent, max_open_files, process_collector, process_usage,

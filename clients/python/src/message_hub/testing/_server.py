@@ -43,6 +43,7 @@ class HubServer:
             command = [self._program, "dev", "--no-demo", "--port=0", f"--nodes={nodes}", "--data=data"]
             with log.open("w") as output:
                 # No environment: the application's DATABASE_URL or SECRET_KEY is not meant for the hub.
+                # Without HOME, `dev` also writes no file by which other clients would find it.
                 process = subprocess.Popen(command, stdout=output, stderr=output, cwd=self.folder, env={})
             cleanup.callback(process.wait)
             cleanup.callback(process.terminate)
