@@ -15,7 +15,6 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: none
 
 jobs:
   # Not in the matrix below: it compiles nothing, and would save an empty cache.
@@ -29,7 +28,7 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: bash .ci/docs
 
-  # The other parts of .ci/run, each on a machine of its own.
+  # The other parts of .ci/run, each on a machine of its own. So there is time for the tests in `extended`, too.
   check:
     name: ${{ matrix.part }}
     runs-on: ubuntu-24.04
@@ -44,14 +43,14 @@ jobs:
           - part: default
             run: cargo test --workspace --locked --no-fail-fast
           - part: cluster
-            run: bash .ci/test --profile ci --test cluster
+            run: bash .ci/test --test cluster
           - part: servers
-            run: bash .ci/test --profile ci --test servers
+            run: bash .ci/test --test servers
           - part: chaos
-            run: bash .ci/test --profile ci --test chaos
+            run: bash .ci/test --test chaos
           - part: upgrade
             needs-release: true
-            run: bash .ci/test --profile ci --test upgrade
+            run: bash .ci/test --test upgrade
           - part: monitoring
             needs-program: true
             run: bash .ci/monitoring

@@ -41,40 +41,44 @@ impl Rng {
     }
 }
 
-#[test]
-fn flipped_bits_show_nothing_wrong_and_lose_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("bits", async |folder| {
-        let mut cluster = Cluster::start(folder, 3, &[]).await?;
-        let receiver = receiver(&cluster, Duration::ZERO).await?;
-        let ledger = Arc::new(Ledger::default());
-        let mut contents = Contents::new();
-        let mut rng = Rng(7);
-        let mut replaced = 0;
-        let sizes = sizes::current();
-        send(&cluster, sizes.large_messages, LARGE_MESSAGE_SIZE, &ledger, &mut contents).await?;
-        for round in 0..sizes.flipped_bits {
-            replaced += wait_for_recovery(&mut cluster).await?;
-            send(&cluster, MESSAGES, 50, &ledger, &mut contents).await?;
-            replaced += wait_for_recovery(&mut cluster).await?;
-            let victim = round % 3;
-            let node = cluster.nodes.get_mut(victim).context("a node")?;
-            node.stop().await?;
-            let position = flip(&node.data(), &mut rng)?;
-            let what = || format!("bit {position} of the database of node {} was flipped", victim + 1);
-            cluster.nodes.get_mut(victim).context("a node")?.launch(&[])?;
-            replaced += wait_for_recovery(&mut cluster).await.with_context(what)?;
-            let newest = || contents.iter().rev().take(MESSAGES);
-            while !shows_nothing_wrong(&mut cluster, victim, newest()).await.with_context(what)? {
+mod extended {
+    use super::*;
+
+    #[test]
+    fn flipped_bits_show_nothing_wrong_and_lose_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("bits", async |folder| {
+            let mut cluster = Cluster::start(folder, 3, &[]).await?;
+            let receiver = receiver(&cluster, Duration::ZERO).await?;
+            let ledger = Arc::new(Ledger::default());
+            let mut contents = Contents::new();
+            let mut rng = Rng(7);
+            let mut replaced = 0;
+            let sizes = sizes::current();
+            send(&cluster, sizes.large_messages, LARGE_MESSAGE_SIZE, &ledger, &mut contents).await?;
+            for round in 0..sizes.flipped_bits {
+                replaced += wait_for_recovery(&mut cluster).await?;
+                send(&cluster, MESSAGES, 50, &ledger, &mut contents).await?;
+                replaced += wait_for_recovery(&mut cluster).await?;
+                let victim = round % 3;
+                let node = cluster.nodes.get_mut(victim).context("a node")?;
+                node.stop().await?;
+                let position = flip(&node.data(), &mut rng)?;
+                let what = || format!("bit {position} of the database of node {} was flipped", victim + 1);
+                cluster.nodes.get_mut(victim).context("a node")?.launch(&[])?;
                 replaced += wait_for_recovery(&mut cluster).await.with_context(what)?;
+                let newest = || contents.iter().rev().take(MESSAGES);
+                while !shows_nothing_wrong(&mut cluster, victim, newest()).await.with_context(what)? {
+                    replaced += wait_for_recovery(&mut cluster).await.with_context(what)?;
+                }
             }
-        }
-        println!("{} bits were flipped; {replaced} times a node had to rejoin", sizes.flipped_bits);
-        replaced = wait_for_recovery(&mut cluster).await?;
-        delivered(&ledger, &receiver).await?;
-        nothing_is_lost(&cluster, &ledger)
-            .await
-            .with_context(|| format!("{replaced} nodes have just rejoined"))
-    })
+            println!("{} bits were flipped; {replaced} times a node had to rejoin", sizes.flipped_bits);
+            replaced = wait_for_recovery(&mut cluster).await?;
+            delivered(&ledger, &receiver).await?;
+            nothing_is_lost(&cluster, &ledger)
+                .await
+                .with_context(|| format!("{replaced} nodes have just rejoined"))
+        })
+    }
 }
 
 /// Sends messages with different contents, which are due a little later. A node may find damage meanwhile, and stop.

@@ -10,73 +10,52 @@ use hub_chaos_tests::support::{TARGETS, metric};
 use hub_chaos_tests::{scenario, sizes, volume, wait};
 use hyper::Method;
 
-#[test]
-fn a_follower_may_die_at_every_step_of_a_transfer() -> anyhow::Result<()> {
-    scenario::run_concurrently("catch-up-follower-dies", async |dir| {
-        let mut absence = Absence::long(dir).await?;
-        let follower = absence.follower();
-        for point in ["chunk_stored=3", "received=1", "installing=1", "installed=1"] {
-            follower.set_env("HUB_DIE_AT", &format!("snapshot_{point}"));
-            follower.launch(&[])?;
-            follower.wait_killed_within(TIMEOUT).await.context(point)?;
-        }
-
-        follower.set_env("HUB_DIE_AT", "");
-        follower.start(&[]).await?;
-        absence.end(1).await
-    })
-}
-
-#[test]
-fn a_transfer_over_a_slow_link_shows_its_progress_and_outlasts_lost_connections() -> anyhow::Result<()> {
-    scenario::run_concurrently("catch-up-slow", async |dir| {
-        let mut absence = Absence::long(dir).await?;
-        absence.store_megabytes(30).await?;
-        let proxy = FaultProxy::to(3);
-        absence.follower().set_env("MESSAGE_HUB_RAFT__ADVERTISE", &proxy.address().to_string());
-        absence.follower().launch(&[])?;
-
-        let leader = absence.cluster.messages_leader().await?;
-        for share in [4, 2] {
-            wait::until("a part is sent", TIMEOUT, async || {
-                let follower = absence.group(leader).await?.catching_up.pop();
-                Ok(follower
-                    .filter(|one| (one.snapshot_bytes / share..one.snapshot_bytes).contains(&one.sent_bytes)))
-            })
-            .await?;
-            ensure!(proxy.drop_connections() > 0);
-        }
-
-        absence.cluster.ready().await?;
-        ensure!(absence.logged("did not get its snapshot")? == 0, "the transfer began again");
-        absence.end(1).await
-    })
-}
-
-mod exclusive {
+mod extended {
     use super::*;
 
-    /// The leader gives up after 20 seconds. Beside other tests, the writes during the freeze can take longer.
     #[test]
-    fn a_follower_that_freezes_for_ten_seconds_in_its_install_needs_one_snapshot() -> anyhow::Result<()> {
-        scenario::run_concurrently("catch-up-frozen", async |dir| {
+    fn a_follower_may_die_at_every_step_of_a_transfer() -> anyhow::Result<()> {
+        scenario::run_concurrently("catch-up-follower-dies", async |dir| {
             let mut absence = Absence::long(dir).await?;
-            absence.follower().set_env("HUB_FREEZE_AT", "snapshot_installing");
-            absence.follower().launch(&[])?;
-            absence.follower().wait_frozen().await?;
+            let follower = absence.follower();
+            for point in ["chunk_stored=3", "received=1", "installing=1", "installed=1"] {
+                follower.set_env("HUB_DIE_AT", &format!("snapshot_{point}"));
+                follower.launch(&[])?;
+                follower.wait_killed_within(TIMEOUT).await.context(point)?;
+            }
 
-            // More than the log keeps for a node that is away.
-            let (stored, ()) =
-                tokio::join!(absence.store_megabytes(35), tokio::time::sleep(Duration::from_secs(10)));
-            stored?;
-            absence.follower().thaw()?;
+            follower.set_env("HUB_DIE_AT", "");
+            follower.start(&[]).await?;
             absence.end(1).await
         })
     }
-}
 
-mod extended {
-    use super::*;
+    #[test]
+    fn a_transfer_over_a_slow_link_shows_its_progress_and_outlasts_lost_connections() -> anyhow::Result<()> {
+        scenario::run_concurrently("catch-up-slow", async |dir| {
+            let mut absence = Absence::long(dir).await?;
+            absence.store_megabytes(30).await?;
+            let proxy = FaultProxy::to(3);
+            absence.follower().set_env("MESSAGE_HUB_RAFT__ADVERTISE", &proxy.address().to_string());
+            absence.follower().launch(&[])?;
+
+            let leader = absence.cluster.messages_leader().await?;
+            for share in [4, 2] {
+                wait::until("a part is sent", TIMEOUT, async || {
+                    let follower = absence.group(leader).await?.catching_up.pop();
+                    Ok(follower.filter(|one| {
+                        (one.snapshot_bytes / share..one.snapshot_bytes).contains(&one.sent_bytes)
+                    }))
+                })
+                .await?;
+                ensure!(proxy.drop_connections() > 0);
+            }
+
+            absence.cluster.ready().await?;
+            ensure!(absence.logged("did not get its snapshot")? == 0, "the transfer began again");
+            absence.end(1).await
+        })
+    }
 
     #[test]
     fn a_short_absence_is_served_from_the_log_by_a_leader_that_never_saw_the_follower() -> anyhow::Result<()>
@@ -184,5 +163,27 @@ mod extended {
             absence.restart_others(|node| node.set_env("HUB_DIE_AT", "")).await?;
             absence.end(1).await
         })
+    }
+
+    mod exclusive {
+        use super::*;
+
+        /// The leader gives up after 20 seconds. Beside other tests, the writes during the freeze can take longer.
+        #[test]
+        fn a_follower_that_freezes_for_ten_seconds_in_its_install_needs_one_snapshot() -> anyhow::Result<()> {
+            scenario::run_concurrently("catch-up-frozen", async |dir| {
+                let mut absence = Absence::long(dir).await?;
+                absence.follower().set_env("HUB_FREEZE_AT", "snapshot_installing");
+                absence.follower().launch(&[])?;
+                absence.follower().wait_frozen().await?;
+
+                // More than the log keeps for a node that is away.
+                let (stored, ()) =
+                    tokio::join!(absence.store_megabytes(35), tokio::time::sleep(Duration::from_secs(10)));
+                stored?;
+                absence.follower().thaw()?;
+                absence.end(1).await
+            })
+        }
     }
 }

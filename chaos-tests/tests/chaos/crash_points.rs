@@ -55,16 +55,20 @@ const CRASH_POINTS: [(Traffic, &str); 10] = [
     (Traffic::Start, "*/messages/log/recent"),
 ];
 
-#[test]
-fn nothing_accepted_is_lost_and_nothing_delivered_is_forgotten() -> anyhow::Result<()> {
-    scenario::run_concurrently("power-cut-moments", async |dir| {
-        let cuts: Vec<usize> = (0..sizes::current().power_cuts).collect();
-        for cuts in cuts.chunks(CUTS_PER_NODE) {
-            run_cuts(dir, cuts).await?;
-            std::fs::remove_dir_all(dir.path().join("node-1"))?;
-        }
-        Ok(())
-    })
+mod extended {
+    use super::*;
+
+    #[test]
+    fn nothing_accepted_is_lost_and_nothing_delivered_is_forgotten() -> anyhow::Result<()> {
+        scenario::run_concurrently("power-cut-moments", async |dir| {
+            let cuts: Vec<usize> = (0..sizes::current().power_cuts).collect();
+            for cuts in cuts.chunks(CUTS_PER_NODE) {
+                run_cuts(dir, cuts).await?;
+                std::fs::remove_dir_all(dir.path().join("node-1"))?;
+            }
+            Ok(())
+        })
+    }
 }
 
 async fn run_cuts(dir: &TestDir, cuts: &[usize]) -> anyhow::Result<()> {

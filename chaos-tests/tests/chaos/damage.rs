@@ -78,15 +78,19 @@ fn a_flipped_byte_is_found() -> anyhow::Result<()> {
     assert_refuses_then_rejoins("damage-flip", flip)
 }
 
-#[test]
-fn a_missing_tail_that_was_synced_is_found() -> anyhow::Result<()> {
-    let cut = |path: &Path| {
-        let file = File::options().write(true).open(path)?;
-        let length = file.metadata()?.len();
-        file.set_len(length * 3 / 4)?;
-        Ok(())
-    };
-    assert_refuses_then_rejoins("damage-tail", cut)
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_missing_tail_that_was_synced_is_found() -> anyhow::Result<()> {
+        let cut = |path: &Path| {
+            let file = File::options().write(true).open(path)?;
+            let length = file.metadata()?.len();
+            file.set_len(length * 3 / 4)?;
+            Ok(())
+        };
+        assert_refuses_then_rejoins("damage-tail", cut)
+    }
 }
 
 /// If the power fails while an entry is written, the node cuts off this tail and starts.

@@ -55,62 +55,74 @@ fn a_full_disk_stops_the_node_before_it_acknowledges() -> anyhow::Result<()> {
     stops_and_acknowledges_nothing("disk-full", Fault::NoSpace, &["HUB-2007", "HUB-2013"])
 }
 
-/// Under load, commits go to the log, and only the write-back in the background writes to the database file. So the node stops
-/// between two commits, and everything that it has acknowledged is in the log.
-#[test]
-fn a_database_file_that_cannot_be_written_stops_the_node_and_loses_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("disk-eio-database", async |folder| {
-        let mut cluster = Cluster::start(folder, 1, &[]).await?;
-        let receiver = receiver(&cluster, Duration::ZERO).await?;
-        let ledger = Arc::new(Ledger::default());
-        let node = cluster.nodes.first().context("one node")?;
-        node.disk().start(Fault::EioOnDatabase)?;
-        let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 64, &ledger);
-        let node = cluster.nodes.first_mut().context("one node")?;
-        let status = node.wait_exit(EXIT_TIMEOUT).await?;
-        load.abort().await;
-        anyhow::ensure!(status.code().is_some_and(|code| code != 0), "ended with {status}");
-        let log = node.log()?;
-        anyhow::ensure!(log.contains("HUB-2013"), "the log does not name the failing disk");
-        anyhow::ensure!(log.contains("writing back to the database file"), "something else failed");
-        anyhow::ensure!(ledger.accepted() > 100, "only {} were accepted before", ledger.accepted());
+mod extended {
+    use super::*;
 
-        node.disk().clear_fault(Fault::EioOnDatabase)?;
-        cluster.restart_all().await?;
-        nothing_is_lost(&cluster, &ledger).await?;
-        let balance = delivered(&ledger, &receiver).await?;
-        arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
-        anyhow::ensure!(balance.violated.is_empty(), "arrived although cancelled: {:?}", balance.violated);
-        Ok(())
-    })
-}
+    /// Under load, commits go to the log, and only the write-back in the background writes to the database file. So the node stops
+    /// between two commits, and everything that it has acknowledged is in the log.
+    #[test]
+    fn a_database_file_that_cannot_be_written_stops_the_node_and_loses_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("disk-eio-database", async |folder| {
+            let mut cluster = Cluster::start(folder, 1, &[]).await?;
+            let receiver = receiver(&cluster, Duration::ZERO).await?;
+            let ledger = Arc::new(Ledger::default());
+            let node = cluster.nodes.first().context("one node")?;
+            node.disk().start(Fault::EioOnDatabase)?;
+            let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 64, &ledger);
+            let node = cluster.nodes.first_mut().context("one node")?;
+            let status = node.wait_exit(EXIT_TIMEOUT).await?;
+            load.abort().await;
+            anyhow::ensure!(status.code().is_some_and(|code| code != 0), "ended with {status}");
+            let log = node.log()?;
+            anyhow::ensure!(log.contains("HUB-2013"), "the log does not name the failing disk");
+            anyhow::ensure!(log.contains("writing back to the database file"), "something else failed");
+            anyhow::ensure!(ledger.accepted() > 100, "only {} were accepted before", ledger.accepted());
 
-#[test]
-fn a_cluster_outlives_the_failing_disk_of_its_leader() -> anyhow::Result<()> {
-    scenario::run_concurrently("disk-eio-leader", async |folder| {
-        let mut cluster = Cluster::start(folder, 3, &[]).await?;
-        let receiver = receiver(&cluster, Duration::from_millis(10)).await?;
-        let ledger = Arc::new(Ledger::default());
-        let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 64, &ledger);
-        accepted(&ledger, 500).await?;
-        let leader = cluster.messages_leader().await?;
-        let node = cluster.nodes.get_mut(leader).context("the leader")?;
-        node.disk().start(Fault::EioOnSync)?;
-        let status = node.wait_exit(EXIT_TIMEOUT).await?;
-        anyhow::ensure!(!status.success(), "ended with {status}");
-        anyhow::ensure!(node.log()?.contains("HUB-2013"), "the log does not say why");
-        let before = ledger.accepted();
-        accepted(&ledger, before + 500).await?;
-        load.set_pace(sizes::current().idle_pace);
-        cluster.nodes.get(leader).context("the leader")?.disk().clear_fault(Fault::EioOnSync)?;
-        cluster.restart(leader).await?;
-        cluster.ready().await?;
-        load.finish().await;
-        let balance = delivered(&ledger, &receiver).await?;
-        arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
-        anyhow::ensure!(balance.violated.is_empty(), "arrived although cancelled: {:?}", balance.violated);
-        Ok(())
-    })
+            node.disk().clear_fault(Fault::EioOnDatabase)?;
+            cluster.restart_all().await?;
+            nothing_is_lost(&cluster, &ledger).await?;
+            let balance = delivered(&ledger, &receiver).await?;
+            arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
+            anyhow::ensure!(
+                balance.violated.is_empty(),
+                "arrived although cancelled: {:?}",
+                balance.violated
+            );
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn a_cluster_outlives_the_failing_disk_of_its_leader() -> anyhow::Result<()> {
+        scenario::run_concurrently("disk-eio-leader", async |folder| {
+            let mut cluster = Cluster::start(folder, 3, &[]).await?;
+            let receiver = receiver(&cluster, Duration::from_millis(10)).await?;
+            let ledger = Arc::new(Ledger::default());
+            let load = Load::start(&cluster.client, cluster.urls()?, &TARGETS, 64, &ledger);
+            accepted(&ledger, 500).await?;
+            let leader = cluster.messages_leader().await?;
+            let node = cluster.nodes.get_mut(leader).context("the leader")?;
+            node.disk().start(Fault::EioOnSync)?;
+            let status = node.wait_exit(EXIT_TIMEOUT).await?;
+            anyhow::ensure!(!status.success(), "ended with {status}");
+            anyhow::ensure!(node.log()?.contains("HUB-2013"), "the log does not say why");
+            let before = ledger.accepted();
+            accepted(&ledger, before + 500).await?;
+            load.set_pace(sizes::current().idle_pace);
+            cluster.nodes.get(leader).context("the leader")?.disk().clear_fault(Fault::EioOnSync)?;
+            cluster.restart(leader).await?;
+            cluster.ready().await?;
+            load.finish().await;
+            let balance = delivered(&ledger, &receiver).await?;
+            arrived_or_cancelled(&cluster, &ledger, &receiver).await?;
+            anyhow::ensure!(
+                balance.violated.is_empty(),
+                "arrived although cancelled: {:?}",
+                balance.violated
+            );
+            Ok(())
+        })
+    }
 }
 
 #[test]

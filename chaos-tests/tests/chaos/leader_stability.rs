@@ -120,11 +120,15 @@ impl BusyDisk {
     }
 }
 
-mod exclusive {
+mod extended {
     use super::*;
 
-    #[test]
-    fn a_healthy_leader_stays() -> anyhow::Result<()> {
-        scenario::run("steady", leader_stays)
+    mod exclusive {
+        use super::*;
+
+        #[test]
+        fn a_healthy_leader_stays() -> anyhow::Result<()> {
+            scenario::run("steady", leader_stays)
+        }
     }
 }

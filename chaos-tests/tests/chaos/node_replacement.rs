@@ -116,27 +116,6 @@ fn a_rolling_restart_that_follows_readyz_loses_nothing() -> anyhow::Result<()> {
     })
 }
 
-/// Every node in turn, including the founder, loses its folder and is started as before. It is safe to continue with the next
-/// node as soon as the cluster is ready.
-#[test]
-fn nodes_that_start_empty_take_the_place_of_their_former_selves() -> anyhow::Result<()> {
-    nothing_is_lost("emptied", MAX_WRITE_STALL, async |cluster| {
-        for round in 0..sizes::current().rounds {
-            for index in 0..3 {
-                start_empty(cluster, index, round % 2 == 0).await?;
-            }
-        }
-        // All of this is routine: no node may log an error, and each reports only once that an address belongs to another node.
-        for node in &cluster.nodes {
-            let log = node.log()?;
-            let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
-            anyhow::ensure!(errors.is_empty(), "{errors:#?}");
-            anyhow::ensure!(log.lines().count() < MAX_LOG_LINES, "{} lines: {log}", log.lines().count());
-        }
-        Ok(())
-    })
-}
-
 #[test]
 fn an_older_copy_of_a_folder_catches_up_before_it_votes() -> anyhow::Result<()> {
     nothing_is_lost("old-copy", MAX_WRITE_STALL, async |cluster| {
@@ -166,53 +145,74 @@ fn an_older_copy_of_a_folder_catches_up_before_it_votes() -> anyhow::Result<()> 
     })
 }
 
-#[test]
-fn nodes_that_all_moved_find_each_other() -> anyhow::Result<()> {
-    nothing_is_lost("moved", FULL_RESTART_TIMEOUT, async |cluster| {
-        for node in &mut cluster.nodes {
-            node.stop().await?;
-        }
-        let peers: Vec<String> =
-            cluster.nodes.iter_mut().map(|node| node.relocate()).collect::<Result<_, _>>()?;
-        let joins: Vec<&str> = peers.iter().flat_map(|peer| ["--join", peer]).collect();
-        for node in &mut cluster.nodes {
-            node.launch(&joins)?;
-        }
-        for node in &mut cluster.nodes {
-            node.wait_until_listening().await?;
-        }
-        cluster.ready().await
-    })
-}
-
-/// All nodes were down, and the first one starts with an empty folder before the others can miss it, so it founds its own
-/// cluster. Once they are back, it accepts nothing more, whatever id it had among them.
-#[test]
-fn a_founder_that_others_expect_steps_back() -> anyhow::Result<()> {
-    scenario::run_concurrently("founder", async |folder| {
-        let mut cluster = Cluster::start(folder, 3, &[]).await?;
-        start_empty(&mut cluster, 0, true).await?;
-        let number = cluster.view(0).await?.node_id;
-        anyhow::ensure!(number != 1, "a founder would have the same number");
-        cluster.kill_all().await?;
-        clear_dir(&cluster.nodes.first().context("a node")?.data())?;
-        cluster.restart(0).await?;
-        let url = format!("{}/readyz", cluster.urls()?.first().context("a node")?);
-        cluster.client.get(&url).await?.success()?;
-        for node in 1..3 {
-            cluster.restart(node).await?;
-        }
-        wait::until("the first node steps back", MAX_WRITE_STALL, async || {
-            let response = cluster.client.get(&url).await?;
-            anyhow::ensure!(response.status == 503, "{response:?}");
-            Ok(Some(()))
-        })
-        .await
-    })
-}
-
 mod extended {
     use super::*;
+
+    /// Every node in turn, including the founder, loses its folder and is started as before. It is safe to continue with the next
+    /// node as soon as the cluster is ready.
+    #[test]
+    fn nodes_that_start_empty_take_the_place_of_their_former_selves() -> anyhow::Result<()> {
+        nothing_is_lost("emptied", MAX_WRITE_STALL, async |cluster| {
+            for round in 0..sizes::current().rounds {
+                for index in 0..3 {
+                    start_empty(cluster, index, round % 2 == 0).await?;
+                }
+            }
+            // All of this is routine: no node may log an error, and each reports only once that an address belongs to another node.
+            for node in &cluster.nodes {
+                let log = node.log()?;
+                let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
+                anyhow::ensure!(errors.is_empty(), "{errors:#?}");
+                anyhow::ensure!(log.lines().count() < MAX_LOG_LINES, "{} lines: {log}", log.lines().count());
+            }
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn nodes_that_all_moved_find_each_other() -> anyhow::Result<()> {
+        nothing_is_lost("moved", FULL_RESTART_TIMEOUT, async |cluster| {
+            for node in &mut cluster.nodes {
+                node.stop().await?;
+            }
+            let peers: Vec<String> =
+                cluster.nodes.iter_mut().map(|node| node.relocate()).collect::<Result<_, _>>()?;
+            let joins: Vec<&str> = peers.iter().flat_map(|peer| ["--join", peer]).collect();
+            for node in &mut cluster.nodes {
+                node.launch(&joins)?;
+            }
+            for node in &mut cluster.nodes {
+                node.wait_until_listening().await?;
+            }
+            cluster.ready().await
+        })
+    }
+
+    /// All nodes were down, and the first one starts with an empty folder before the others can miss it, so it founds its own
+    /// cluster. Once they are back, it accepts nothing more, whatever id it had among them.
+    #[test]
+    fn a_founder_that_others_expect_steps_back() -> anyhow::Result<()> {
+        scenario::run_concurrently("founder", async |folder| {
+            let mut cluster = Cluster::start(folder, 3, &[]).await?;
+            start_empty(&mut cluster, 0, true).await?;
+            let number = cluster.view(0).await?.node_id;
+            anyhow::ensure!(number != 1, "a founder would have the same number");
+            cluster.kill_all().await?;
+            clear_dir(&cluster.nodes.first().context("a node")?.data())?;
+            cluster.restart(0).await?;
+            let url = format!("{}/readyz", cluster.urls()?.first().context("a node")?);
+            cluster.client.get(&url).await?.success()?;
+            for node in 1..3 {
+                cluster.restart(node).await?;
+            }
+            wait::until("the first node steps back", MAX_WRITE_STALL, async || {
+                let response = cluster.client.get(&url).await?;
+                anyhow::ensure!(response.status == 503, "{response:?}");
+                Ok(Some(()))
+            })
+            .await
+        })
+    }
 
     /// The first node founded the cluster, so it was never told which node to join.
     #[test]

@@ -110,15 +110,6 @@ fn listing_is_timed_while_messages_pile_up() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_leader_that_hangs_is_replaced_only_after_a_timeout() -> anyhow::Result<()> {
-    let (exit, report) = report(&["failover", "--freeze", "--kills", "1", "--pause", "0s"])?;
-    assert_eq!(exit, Some(0), "{report}");
-    // The shortest election timeout: a leader whose process has died is replaced sooner.
-    assert!(report["gaps_ms"][0].as_f64() >= Some(200.0), "{report}");
-    Ok(())
-}
-
-#[test]
 fn only_a_debug_build_warns_that_it_is_slow() -> anyhow::Result<()> {
     let output = Command::new(env!("CARGO_BIN_EXE_message-hub"))
         .args("bench messages --nodes 1 --clients 1 --duration 1s --warm-up 0s".split(' '))
@@ -133,6 +124,15 @@ fn only_a_debug_build_warns_that_it_is_slow() -> anyhow::Result<()> {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_leader_that_hangs_is_replaced_only_after_a_timeout() -> anyhow::Result<()> {
+        let (exit, report) = report(&["failover", "--freeze", "--kills", "1", "--pause", "0s"])?;
+        assert_eq!(exit, Some(0), "{report}");
+        // The shortest election timeout: a leader whose process has died is replaced sooner.
+        assert!(report["gaps_ms"][0].as_f64() >= Some(200.0), "{report}");
+        Ok(())
+    }
 
     #[test]
     fn an_aged_cluster_is_measured_through_all_events_without_loss() -> anyhow::Result<()> {

@@ -5,16 +5,20 @@ use serde_json::Value;
 
 use crate::support::bench::report;
 
-/// With the messages in a database, there is no group `messages`: the leader of `control` is killed.
-#[tokio::test(flavor = "multi_thread")]
-async fn messages_in_a_database_are_watched_while_the_leader_of_control_dies() -> anyhow::Result<()> {
-    let place = Namespace::on_shared(Kind::Postgres).await?;
-    let (exit, report) =
-        report(&["failover", "--group", "messages", "--kills", "1", "--database-url", place.url()])?;
-    assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
-    assert!(report["group"] == "control" && report["writes"] == "messages", "{report}");
-    assert!(report["accepted"].as_u64() > Some(100) && report["usual_gap"]["count"] == 1, "{report}");
-    Ok(())
+mod extended {
+    use super::*;
+
+    /// With the messages in a database, there is no group `messages`: the leader of `control` is killed.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn messages_in_a_database_are_watched_while_the_leader_of_control_dies() -> anyhow::Result<()> {
+        let place = Namespace::on_shared(Kind::Postgres).await?;
+        let (exit, report) =
+            report(&["failover", "--group", "messages", "--kills", "1", "--database-url", place.url()])?;
+        assert_eq!((exit, &report["lost"]), (Some(0), &Value::from(0)), "{report}");
+        assert!(report["group"] == "control" && report["writes"] == "messages", "{report}");
+        assert!(report["accepted"].as_u64() > Some(100) && report["usual_gap"]["count"] == 1, "{report}");
+        Ok(())
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -135,18 +135,6 @@ async fn an_outage_opens_the_breaker_everywhere_and_probes_close_it() -> anyhow:
     outage(&[]).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_same_where_every_node_delivers() -> anyhow::Result<()> {
-    outage(&[("postgres.url", &postgres().await?)]).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_same_with_a_broker() -> anyhow::Result<()> {
-    let url = postgres().await?;
-    let amqp = Namespace::on_shared(Kind::RabbitMq).await?.url().to_owned();
-    outage(&[("postgres.url", &url), ("rabbitmq.url", &amqp), ("rabbitmq.queue_prefix", "breakers")]).await
-}
-
 async fn outage(store: &[(&str, &str)]) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let http = Http::new();
@@ -247,45 +235,63 @@ async fn an_open_breaker_with_nothing_to_deliver_costs_no_entries() -> anyhow::R
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_itself() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let http = Http::new();
-    let target = FlakyTarget::start(false).await?;
-    let url = postgres().await?;
-    let settings = [("postgres.url", url.as_str()), DEFAULT_RAFT_PROFILE];
-    let mut nodes = three_on(&settings, folder.path(), &http).await?;
-    register(&http, &nodes[0].url, "target", &target).await?;
-    let mut ids = Vec::new();
-    for node in &nodes {
-        wait_for_service(&http, node, "target").await?;
-        for number in 0..4 {
-            ids.push(http.send(&node.url, "target", number).await?);
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_outage_opens_and_closes_the_breaker_where_every_node_delivers() -> anyhow::Result<()> {
+        outage(&[("postgres.url", &postgres().await?)]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_outage_opens_and_closes_the_breaker_with_a_broker() -> anyhow::Result<()> {
+        let url = postgres().await?;
+        let amqp = Namespace::on_shared(Kind::RabbitMq).await?.url().to_owned();
+        outage(&[("postgres.url", &url), ("rabbitmq.url", &amqp), ("rabbitmq.queue_prefix", "breakers")])
+            .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn without_a_majority_an_open_breaker_stays_open_and_the_node_tries_by_itself() -> anyhow::Result<()>
+    {
+        let folder = tempfile::tempdir()?;
+        let http = Http::new();
+        let target = FlakyTarget::start(false).await?;
+        let url = postgres().await?;
+        let settings = [("postgres.url", url.as_str()), DEFAULT_RAFT_PROFILE];
+        let mut nodes = three_on(&settings, folder.path(), &http).await?;
+        register(&http, &nodes[0].url, "target", &target).await?;
+        let mut ids = Vec::new();
+        for node in &nodes {
+            wait_for_service(&http, node, "target").await?;
+            for number in 0..4 {
+                ids.push(http.send(&node.url, "target", number).await?);
+            }
         }
-    }
-    let open = |record: &Record| matches!(record.phase, Phase::Open { .. });
-    wait_for(&nodes, "target", "open", open).await?;
-    let last = nodes.pop().context("three nodes")?;
-    for node in &mut nodes {
-        node.fail().await;
-    }
-    target.healthy.store(true, Ordering::SeqCst);
-    // One message at a time, and another only after the reset timeout.
-    let before = target.calls();
-    until("tries", || async {
-        ensure!(target.calls() >= before + 2, "{} tries", target.calls() - before);
+        let open = |record: &Record| matches!(record.phase, Phase::Open { .. });
+        wait_for(&nodes, "target", "open", open).await?;
+        let last = nodes.pop().context("three nodes")?;
+        for node in &mut nodes {
+            node.fail().await;
+        }
+        target.healthy.store(true, Ordering::SeqCst);
+        // One message at a time, and another only after the reset timeout.
+        let before = target.calls();
+        until("tries", || async {
+            ensure!(target.calls() >= before + 2, "{} tries", target.calls() - before);
+            Ok(())
+        })
+        .await?;
+        let record = record(&last, "target")?;
+        ensure!(!matches!(record.phase, Phase::Closed(_)), "{record:?}");
+        let mut last = last;
+        let mut delivered = 0;
+        for id in &ids {
+            let (_, message) = http.get(&format!("{}/api/v1/messages/{id}", last.url)).await?;
+            delivered += usize::from(message["status"] == "delivered");
+        }
+        ensure!((1..=6).contains(&delivered), "{delivered} delivered");
+        last.fail().await;
         Ok(())
-    })
-    .await?;
-    let record = record(&last, "target")?;
-    ensure!(!matches!(record.phase, Phase::Closed(_)), "{record:?}");
-    let mut last = last;
-    let mut delivered = 0;
-    for id in &ids {
-        let (_, message) = http.get(&format!("{}/api/v1/messages/{id}", last.url)).await?;
-        delivered += usize::from(message["status"] == "delivered");
     }
-    ensure!((1..=6).contains(&delivered), "{delivered} delivered");
-    last.fail().await;
-    Ok(())
 }

@@ -162,56 +162,62 @@ async fn a_node_goes_on_in_the_database_with_every_message() -> anyhow::Result<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_moves_through_the_one_node_that_is_left() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let http = Http::new();
-    let receiver = Receiver::start().await?;
-    let url = database_url().await?;
-    let mut nodes = three_nodes(folder.path(), &http).await?;
-    http.register(&nodes[0].url, "target", &receiver).await?;
-    let done = http.send_and_await_delivery(&nodes[2].url, "target", 1).await?;
-    let waiting = post(&http, &nodes[1].url, "later", json!({})).await?;
-    stop_all(&mut nodes).await;
-    // Each may lack what the two others have.
-    assert_copy_fails(&nodes[0].folder, &url, 3, "HUB-2028")?;
-    for node in &mut nodes {
-        node.restart().await?;
-    }
-    nodes[0].ready(&http).await?;
-    for left in [2, 1] {
-        let gone = &nodes[left];
-        let path = format!("{}/api/v1/cluster/members/{}", nodes[0].url, gone.id());
-        until("removed", || async {
-            let (status, answer) = http.call(Method::DELETE, &path, None).await?;
-            ensure!(status.is_success(), "{status}: {answer}");
-            Ok(())
-        })
-        .await?;
-        wait_for_voters(&http, &nodes[0].url, left).await?;
-    }
-    // A node shows its new voters before it has applied their entry, but accepts this only afterwards.
-    post(&http, &nodes[0].url, "other", json!({})).await?;
-    stop_all(&mut nodes).await;
-    assert_copy_fails(&nodes[1].folder, &url, 3, "HUB-2028")?;
-    let report = copy_ok(&nodes[0].folder, &url, &[])?;
-    ensure!(report["messages"] == 3 && report["open"] == 2, "{report}");
+mod extended {
+    use super::*;
 
-    let mut first = TestNode::start(&nodes[0].folder, &[("postgres.url", &url)]).await?;
-    first.ready(&http).await?;
-    let joining = settings(&[("postgres.url", &url), ("raft.join", &first.raft)]);
-    let config = configuration(&nodes[1].folder, &joining)?;
-    let stale =
-        Node::start(Settings::new(config.clone())?).await.err().context("it went on with its old data")?;
-    ensure!(rejoin::is_needed(stale.code), "{stale}");
-    rejoin::run(Settings::new(config.clone())?).await?;
-    let second = Node::start(Settings::new(config)?).await?;
-    http.register(&first.url, "later", &receiver).await?;
-    http.wait_delivered(&second.endpoints().rest_url, &waiting).await?;
-    ensure!(arrival_count(&receiver, &waiting) == 1 && arrival_count(&receiver, &done) == 1);
-    second.stop(true).await;
-    first.stop().await;
-    Ok(())
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cluster_moves_through_the_one_node_that_is_left() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let http = Http::new();
+        let receiver = Receiver::start().await?;
+        let url = database_url().await?;
+        let mut nodes = three_nodes(folder.path(), &http).await?;
+        http.register(&nodes[0].url, "target", &receiver).await?;
+        let done = http.send_and_await_delivery(&nodes[2].url, "target", 1).await?;
+        let waiting = post(&http, &nodes[1].url, "later", json!({})).await?;
+        stop_all(&mut nodes).await;
+        // Each may lack what the two others have.
+        assert_copy_fails(&nodes[0].folder, &url, 3, "HUB-2028")?;
+        for node in &mut nodes {
+            node.restart().await?;
+        }
+        nodes[0].ready(&http).await?;
+        for left in [2, 1] {
+            let gone = &nodes[left];
+            let path = format!("{}/api/v1/cluster/members/{}", nodes[0].url, gone.id());
+            until("removed", || async {
+                let (status, answer) = http.call(Method::DELETE, &path, None).await?;
+                ensure!(status.is_success(), "{status}: {answer}");
+                Ok(())
+            })
+            .await?;
+            wait_for_voters(&http, &nodes[0].url, left).await?;
+        }
+        // A node shows its new voters before it has applied their entry, but accepts this only afterwards.
+        post(&http, &nodes[0].url, "other", json!({})).await?;
+        stop_all(&mut nodes).await;
+        assert_copy_fails(&nodes[1].folder, &url, 3, "HUB-2028")?;
+        let report = copy_ok(&nodes[0].folder, &url, &[])?;
+        ensure!(report["messages"] == 3 && report["open"] == 2, "{report}");
+
+        let mut first = TestNode::start(&nodes[0].folder, &[("postgres.url", &url)]).await?;
+        first.ready(&http).await?;
+        let joining = settings(&[("postgres.url", &url), ("raft.join", &first.raft)]);
+        let config = configuration(&nodes[1].folder, &joining)?;
+        let stale = Node::start(Settings::new(config.clone())?)
+            .await
+            .err()
+            .context("it went on with its old data")?;
+        ensure!(rejoin::is_needed(stale.code), "{stale}");
+        rejoin::run(Settings::new(config.clone())?).await?;
+        let second = Node::start(Settings::new(config)?).await?;
+        http.register(&first.url, "later", &receiver).await?;
+        http.wait_delivered(&second.endpoints().rest_url, &waiting).await?;
+        ensure!(arrival_count(&receiver, &waiting) == 1 && arrival_count(&receiver, &done) == 1);
+        second.stop(true).await;
+        first.stop().await;
+        Ok(())
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

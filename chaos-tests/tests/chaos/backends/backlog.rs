@@ -21,30 +21,34 @@ const BATCH: usize = 1_000;
 /// Requests in parallel.
 const CONCURRENCY: usize = 4;
 
-#[test]
-fn a_backlog_holds_up_nobody_else_and_is_delivered() -> anyhow::Result<()> {
-    scenario::run_concurrently("backlog", async |folder| {
-        let mut harness = Harness::start_with(
-            folder,
-            ServerSet::Postgres,
-            &["messages.backlog_limit=2000000", "messages.backlog_bytes=0"],
-        )
-        .await?;
-        let ids = send_backlog(&harness).await?;
-        // Messages for other services are accepted and delivered meanwhile.
-        harness.start_load()?;
-        harness.wait_for_accepted(sizes::current().between).await?;
-        harness.stop_load().await;
-        delivered(&harness.ledger, &harness.receiver).await?;
-        let open = reported_depth(&harness).await?;
-        anyhow::ensure!(open == ids.len(), "{open} of {} wait", ids.len());
+mod extended {
+    use super::*;
 
-        ids.iter().for_each(|id| harness.ledger.set_expectation(id, Expectation::Arrives));
-        harness.receiver.set_delay(Duration::ZERO);
-        harness.cluster.register(ABSENT, &harness.receiver.url()).await?;
-        harness.record_fault(format!("{open} messages had piled up"));
-        harness.verify(DRAIN_TIMEOUT.max(sizes::current().limit / 2)).await
-    })
+    #[test]
+    fn a_backlog_holds_up_nobody_else_and_is_delivered() -> anyhow::Result<()> {
+        scenario::run_concurrently("backlog", async |folder| {
+            let mut harness = Harness::start_with(
+                folder,
+                ServerSet::Postgres,
+                &["messages.backlog_limit=2000000", "messages.backlog_bytes=0"],
+            )
+            .await?;
+            let ids = send_backlog(&harness).await?;
+            // Messages for other services are accepted and delivered meanwhile.
+            harness.start_load()?;
+            harness.wait_for_accepted(sizes::current().between).await?;
+            harness.stop_load().await;
+            delivered(&harness.ledger, &harness.receiver).await?;
+            let open = reported_depth(&harness).await?;
+            anyhow::ensure!(open == ids.len(), "{open} of {} wait", ids.len());
+
+            ids.iter().for_each(|id| harness.ledger.set_expectation(id, Expectation::Arrives));
+            harness.receiver.set_delay(Duration::ZERO);
+            harness.cluster.register(ABSENT, &harness.receiver.url()).await?;
+            harness.record_fault(format!("{open} messages had piled up"));
+            harness.verify(DRAIN_TIMEOUT.max(sizes::current().limit / 2)).await
+        })
+    }
 }
 
 /// Sends the backlog, in batches. Returns the ids of its messages.

@@ -4,6 +4,7 @@ use hub_chaos_tests::support::TARGETS;
 use hub_chaos_tests::{doctor, scenario};
 use hub_test_servers::{Kind, Namespace};
 
+use super::degraded::{SingleHub, find_problem};
 use super::startup_errors::{Hubs, is_ready};
 
 const LOGIN: &str = "message_hub";
@@ -50,72 +51,77 @@ fn a_broker_that_will_not_do_is_refused_with_a_code() -> anyhow::Result<()> {
     })
 }
 
-#[test]
-fn a_right_that_is_missing_at_the_broker_is_named() -> anyhow::Result<()> {
-    scenario::run_concurrently("refused-rights", async |folder| {
-        let pair = Namespaces::find().await?;
-        let mut hubs = Hubs::new(folder)?;
-        // Users belong to the whole broker.
-        let poor = format!("poor_{}", pair.broker.name());
-        pair.broker.admin().add_user(&poor, "hunter2").await?;
-        let environment = pair.environment(&poor, "hunter2");
-        hubs.refuses(&environment, "HUB-2024", "virtual host").await?;
-        for (lacking, expected) in ["make", "write to", "read from"].into_iter().enumerate() {
-            let mut rights = MIN_PERMISSIONS;
-            rights.get_mut(lacking).into_iter().for_each(|right| *right = "^$");
-            pair.broker.admin().permit(&poor, rights).await?;
-            let expected = format!("does not permit to {expected} message-hub.");
-            hubs.refuses(&environment, "HUB-2025", &expected).await?;
-        }
-        pair.broker.admin().permit(&poor, MIN_PERMISSIONS).await?;
-        let mut node = hubs.hub(&environment)?;
-        node.start(&[]).await?;
-        is_ready(&node).await?;
-        let found = doctor::run_doctor(&node.data(), &environment).await?;
-        anyhow::ensure!(!found.iter().any(is_unexpected), "{found:#?}");
-        Ok(())
-    })
-}
+mod extended {
+    use super::*;
 
-#[test]
-fn a_queue_with_other_arguments_is_named_and_keeps_no_node_from_restarting() -> anyhow::Result<()> {
-    scenario::run_concurrently("refused-queue", async |folder| {
-        let pair = Namespaces::find().await?;
-        let mut hubs = Hubs::new(folder)?;
-        let environment = pair.environment(LOGIN, LOGIN);
-        let mut node = hubs.hub(&environment)?;
-        node.start(&[]).await?;
-        is_ready(&node).await?;
-        let harness = super::degraded::SingleHub::new(&node).await?;
-        for target in TARGETS {
-            harness.register(target).await?;
-            harness.delivers(target).await?;
-        }
-        let found = doctor::run_doctor(&node.data(), &environment).await?;
-        anyhow::ensure!(!found.iter().any(is_unexpected), "{found:#?}");
-        let expected = "2 of 2 services have their queue, each for up to 2000 ids; 0 messages wait in them";
-        anyhow::ensure!(found.iter().any(|finding| finding.found.contains(expected)), "{found:#?}");
-        node.stop().await?;
+    #[test]
+    fn a_right_that_is_missing_at_the_broker_is_named() -> anyhow::Result<()> {
+        scenario::run_concurrently("refused-rights", async |folder| {
+            let pair = Namespaces::find().await?;
+            let mut hubs = Hubs::new(folder)?;
+            // Users belong to the whole broker.
+            let poor = format!("poor_{}", pair.broker.name());
+            pair.broker.admin().add_user(&poor, "hunter2").await?;
+            let environment = pair.environment(&poor, "hunter2");
+            hubs.refuses(&environment, "HUB-2024", "virtual host").await?;
+            for (lacking, expected) in ["make", "write to", "read from"].into_iter().enumerate() {
+                let mut rights = MIN_PERMISSIONS;
+                rights.get_mut(lacking).into_iter().for_each(|right| *right = "^$");
+                pair.broker.admin().permit(&poor, rights).await?;
+                let expected = format!("does not permit to {expected} message-hub.");
+                hubs.refuses(&environment, "HUB-2025", &expected).await?;
+            }
+            pair.broker.admin().permit(&poor, MIN_PERMISSIONS).await?;
+            let mut node = hubs.hub(&environment)?;
+            node.start(&[]).await?;
+            is_ready(&node).await?;
+            let found = doctor::run_doctor(&node.data(), &environment).await?;
+            anyhow::ensure!(!found.iter().any(is_unexpected), "{found:#?}");
+            Ok(())
+        })
+    }
 
-        // Replace the queue with one that somebody might have declared by hand.
-        let [target, _] = TARGETS;
-        let queue = format!("rabbit_misc:r(Host, queue, <<\"message-hub.{target}\">>)");
-        let other = format!(
-            "{{ok, Old}} = rabbit_amqqueue:lookup({queue}), \
-             {{ok, _}} = rabbit_amqqueue:delete(Old, false, false, Me), \
-             {{new, _}} = rabbit_amqqueue:declare({queue}, true, false, [], none, Me)"
-        );
-        pair.broker.admin().eval(&other).await?;
+    #[test]
+    fn a_queue_with_other_arguments_is_named_and_keeps_no_node_from_restarting() -> anyhow::Result<()> {
+        scenario::run_concurrently("refused-queue", async |folder| {
+            let pair = Namespaces::find().await?;
+            let mut hubs = Hubs::new(folder)?;
+            let environment = pair.environment(LOGIN, LOGIN);
+            let mut node = hubs.hub(&environment)?;
+            node.start(&[]).await?;
+            is_ready(&node).await?;
+            let harness = SingleHub::new(&node).await?;
+            for target in TARGETS {
+                harness.register(target).await?;
+                harness.delivers(target).await?;
+            }
+            let found = doctor::run_doctor(&node.data(), &environment).await?;
+            anyhow::ensure!(!found.iter().any(is_unexpected), "{found:#?}");
+            let expected =
+                "2 of 2 services have their queue, each for up to 2000 ids; 0 messages wait in them";
+            anyhow::ensure!(found.iter().any(|finding| finding.found.contains(expected)), "{found:#?}");
+            node.stop().await?;
 
-        let found = doctor::run_doctor(&node.data(), &environment).await?;
-        let problem = super::degraded::find_problem(&found, "rabbitmq")?;
-        anyhow::ensure!(
-            problem.code.as_deref() == Some("HUB-2026") && problem.found.contains(target),
-            "{problem:?}"
-        );
+            // Replace the queue with one that somebody might have declared by hand.
+            let [target, _] = TARGETS;
+            let queue = format!("rabbit_misc:r(Host, queue, <<\"message-hub.{target}\">>)");
+            let other = format!(
+                "{{ok, Old}} = rabbit_amqqueue:lookup({queue}), \
+                 {{ok, _}} = rabbit_amqqueue:delete(Old, false, false, Me), \
+                 {{new, _}} = rabbit_amqqueue:declare({queue}, true, false, [], none, Me)"
+            );
+            pair.broker.admin().eval(&other).await?;
 
-        node.start(&[]).await?;
-        is_ready(&node).await?;
-        harness.delivers(target).await
-    })
+            let found = doctor::run_doctor(&node.data(), &environment).await?;
+            let problem = find_problem(&found, "rabbitmq")?;
+            anyhow::ensure!(
+                problem.code.as_deref() == Some("HUB-2026") && problem.found.contains(target),
+                "{problem:?}"
+            );
+
+            node.start(&[]).await?;
+            is_ready(&node).await?;
+            harness.delivers(target).await
+        })
+    }
 }

@@ -103,80 +103,85 @@ fn the_doctor_finds_healthy_servers_healthy_and_says_who_is_away() -> anyhow::Re
     })
 }
 
-#[test]
-fn a_redis_that_wants_another_password_is_said_once_and_changes_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("unwell-redis", async |dir| {
-        let (postgres, redis) =
-            tokio::try_join!(Server::launch(Kind::Postgres), Server::launch(Kind::Redis))?;
-        let mut hubs = Hubs::new(dir)?;
-        for (number, login) in ["", ":hunter2@"].into_iter().enumerate() {
-            let port = redis.port();
-            let environment = [
-                ("DATABASE_URL", postgres.url()),
-                ("REDIS_URL", format!("redis://{login}127.0.0.1:{port}/0")),
-            ];
-            let mut node = hubs.hub(&environment)?;
-            node.start(&[]).await?;
-            is_ready(&node).await?;
-            let hub = SingleHub::new(&node).await?;
-            let target = format!("target-{number}");
-            hub.register(&target).await?;
-            hub.delivers(&target).await?;
-            // The hub tries again about every second. If it logged each time, there would be several lines by now.
-            tokio::time::sleep(Duration::from_secs(4)).await;
-            let log = node.log()?;
-            let problems: Vec<_> =
-                logged_problems(&log).into_iter().filter(|line| line.contains("redis")).collect();
-            let [one] = problems.as_slice() else { anyhow::bail!("not one complaint: {problems:#?}") };
-            anyhow::ensure!(one.contains("password") && one.contains("REDIS_URL"), "{one}");
-            let found = doctor::run_doctor(&node.data(), &environment).await?;
-            let one = find_problem(&found, "redis")?;
-            anyhow::ensure!(one.status == "degraded" && one.found.contains("password"), "{one:#?}");
-            assert_no_secrets(&format!("{log} {found:?}"))?;
-            node.stop().await?;
-        }
-        Ok(())
-    })
-}
+mod extended {
+    use super::*;
 
-#[test]
-fn a_database_that_takes_no_writes_is_waited_for() -> anyhow::Result<()> {
-    scenario::run_concurrently("unwell-read-only", async |dir| {
-        let server = Server::launch(Kind::Postgres).await?;
-        let environment = [("DATABASE_URL", server.url())];
-        let (mut node, hub) = SingleHub::start(dir, &environment).await?;
-
-        // This setting is for the hub's database alone, and only new connections see it. So close the existing ones.
-        server.sql("ALTER DATABASE message_hub SET default_transaction_read_only = on").await?;
-        let others =
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'message-hub'";
-        server.sql(others).await?;
-        is_not_ready(&node, "takes no writes").await?;
-        // The first message can still use an old connection, so its outcome is unknown.
-        wait::until("messages are refused", STARTUP_TIMEOUT, async || {
-            let refused = hub.send("target").await?;
-            anyhow::ensure!(refused.status == 503 && refused.code() == "HUB-1406", "{refused:?}");
-            Ok(Some(()))
+    #[test]
+    fn a_redis_that_wants_another_password_is_said_once_and_changes_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("unwell-redis", async |dir| {
+            let (postgres, redis) =
+                tokio::try_join!(Server::launch(Kind::Postgres), Server::launch(Kind::Redis))?;
+            let mut hubs = Hubs::new(dir)?;
+            for (number, login) in ["", ":hunter2@"].into_iter().enumerate() {
+                let port = redis.port();
+                let environment = [
+                    ("DATABASE_URL", postgres.url()),
+                    ("REDIS_URL", format!("redis://{login}127.0.0.1:{port}/0")),
+                ];
+                let mut node = hubs.hub(&environment)?;
+                node.start(&[]).await?;
+                is_ready(&node).await?;
+                let hub = SingleHub::new(&node).await?;
+                let target = format!("target-{number}");
+                hub.register(&target).await?;
+                hub.delivers(&target).await?;
+                // The hub tries again about every second. If it logged each time, there would be several lines by now.
+                tokio::time::sleep(Duration::from_secs(4)).await;
+                let log = node.log()?;
+                let problems: Vec<_> =
+                    logged_problems(&log).into_iter().filter(|line| line.contains("redis")).collect();
+                let [one] = problems.as_slice() else { anyhow::bail!("not one complaint: {problems:#?}") };
+                anyhow::ensure!(one.contains("password") && one.contains("REDIS_URL"), "{one}");
+                let found = doctor::run_doctor(&node.data(), &environment).await?;
+                let one = find_problem(&found, "redis")?;
+                anyhow::ensure!(one.status == "degraded" && one.found.contains("password"), "{one:#?}");
+                assert_no_secrets(&format!("{log} {found:?}"))?;
+                node.stop().await?;
+            }
+            Ok(())
         })
-        .await?;
-        let found = doctor::run_doctor(&node.data(), &environment).await?;
-        let one = find_problem(&found, "postgres")?;
-        anyhow::ensure!(one.code.as_deref() == Some("HUB-2023"), "{one:#?}");
-        // A hub that starts while the database is read-only waits, and says so.
-        node.stop().await?;
-        node.start(&[]).await?;
-        is_not_ready(&node, "takes no writes").await?;
+    }
 
-        let writable = "ALTER DATABASE message_hub SET default_transaction_read_only = off";
-        sql(&server, "postgres", writable).await?;
-        is_ready(&node).await?;
-        let log = node.log()?;
-        let problems = logged_problems(&log);
-        anyhow::ensure!(problems.len() <= 8, "{} complaints: {problems:#?}", problems.len());
-        // A request can still use an old connection, and is refused. Its client repeats it.
-        wait::until("messages are taken", STARTUP_TIMEOUT, async || hub.delivers("target").await.map(Some))
+    #[test]
+    fn a_database_that_takes_no_writes_is_waited_for() -> anyhow::Result<()> {
+        scenario::run_concurrently("unwell-read-only", async |dir| {
+            let server = Server::launch(Kind::Postgres).await?;
+            let environment = [("DATABASE_URL", server.url())];
+            let (mut node, hub) = SingleHub::start(dir, &environment).await?;
+
+            // This setting is for the hub's database alone, and only new connections see it. So close the existing ones.
+            server.sql("ALTER DATABASE message_hub SET default_transaction_read_only = on").await?;
+            let others = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'message-hub'";
+            server.sql(others).await?;
+            is_not_ready(&node, "takes no writes").await?;
+            // The first message can still use an old connection, so its outcome is unknown.
+            wait::until("messages are refused", STARTUP_TIMEOUT, async || {
+                let refused = hub.send("target").await?;
+                anyhow::ensure!(refused.status == 503 && refused.code() == "HUB-1406", "{refused:?}");
+                Ok(Some(()))
+            })
+            .await?;
+            let found = doctor::run_doctor(&node.data(), &environment).await?;
+            let one = find_problem(&found, "postgres")?;
+            anyhow::ensure!(one.code.as_deref() == Some("HUB-2023"), "{one:#?}");
+            // A hub that starts while the database is read-only waits, and says so.
+            node.stop().await?;
+            node.start(&[]).await?;
+            is_not_ready(&node, "takes no writes").await?;
+
+            let writable = "ALTER DATABASE message_hub SET default_transaction_read_only = off";
+            sql(&server, "postgres", writable).await?;
+            is_ready(&node).await?;
+            let log = node.log()?;
+            let problems = logged_problems(&log);
+            anyhow::ensure!(problems.len() <= 8, "{} complaints: {problems:#?}", problems.len());
+            // A request can still use an old connection, and is refused. Its client repeats it.
+            wait::until("messages are taken", STARTUP_TIMEOUT, async || {
+                hub.delivers("target").await.map(Some)
+            })
             .await
-    })
+        })
+    }
 }
 
 pub(super) async fn is_not_ready(node: &Node, expected: &str) -> anyhow::Result<()> {

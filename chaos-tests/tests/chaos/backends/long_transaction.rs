@@ -16,35 +16,39 @@ const STEP: usize = 5_000;
 const HOLDER: &str =
     "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(86400)' AND backend_xmin IS NOT NULL";
 
-#[test]
-fn a_transaction_that_is_held_open_stops_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("held", async |folder| {
-        let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
-        harness.start_load()?;
-        harness.wait_for_accepted(1).await?;
-        let holder = [
-            "psql",
-            "--username=message_hub",
-            "--command=BEGIN ISOLATION LEVEL REPEATABLE READ",
-            "--command=SELECT count(*) FROM deliveries",
-            &format!("--command={SLEEP}"),
-        ];
-        let (holder, kept) = tokio::select! {
-            ended = harness.servers.postgres.exec(&holder) => anyhow::bail!("the holder has ended: {ended:?}"),
-            held = deliver_during_snapshot(&harness) => held?,
-        };
-        // The test no longer waits for the holder, so it may end with an error.
-        harness.servers.postgres.sql(&format!("SELECT pg_terminate_backend({holder})")).await?;
-        harness.stop_load().await;
-        wait::until("the dead rows are removed", RECOVERY_TIMEOUT, async || {
-            let kept = dead_rows_after_vacuum(&harness).await?;
-            anyhow::ensure!(kept == 0, "{kept} dead rows are kept");
-            Ok(Some(()))
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_transaction_that_is_held_open_stops_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("held", async |folder| {
+            let mut harness = Harness::start(folder, ServerSet::Postgres).await?;
+            harness.start_load()?;
+            harness.wait_for_accepted(1).await?;
+            let holder = [
+                "psql",
+                "--username=message_hub",
+                "--command=BEGIN ISOLATION LEVEL REPEATABLE READ",
+                "--command=SELECT count(*) FROM deliveries",
+                &format!("--command={SLEEP}"),
+            ];
+            let (holder, kept) = tokio::select! {
+                ended = harness.servers.postgres.exec(&holder) => anyhow::bail!("the holder has ended: {ended:?}"),
+                held = deliver_during_snapshot(&harness) => held?,
+            };
+            // The test no longer waits for the holder, so it may end with an error.
+            harness.servers.postgres.sql(&format!("SELECT pg_terminate_backend({holder})")).await?;
+            harness.stop_load().await;
+            wait::until("the dead rows are removed", RECOVERY_TIMEOUT, async || {
+                let kept = dead_rows_after_vacuum(&harness).await?;
+                anyhow::ensure!(kept == 0, "{kept} dead rows are kept");
+                Ok(Some(()))
+            })
+            .await?;
+            harness.record_fault(format!("{kept} dead rows were kept for a transaction"));
+            harness.verify(DRAIN_TIMEOUT).await
         })
-        .await?;
-        harness.record_fault(format!("{kept} dead rows were kept for a transaction"));
-        harness.verify(DRAIN_TIMEOUT).await
-    })
+    }
 }
 
 /// Accepts and delivers messages while the snapshot is held. Returns the holder's process id, and how many dead rows were kept

@@ -21,20 +21,6 @@ use hub_chaos_tests::{scenario, sizes};
 use self::harness::Harness;
 
 #[test]
-fn every_promise_is_kept_on_a_full_disk() -> anyhow::Result<()> {
-    scenario::run_concurrently("postgres-full", async |folder| {
-        let servers = Servers::launch(ServerSet::Postgres).await?;
-        postgres::on_small_disk(&servers.postgres).await?;
-        let mut harness = Harness::start_on(folder, servers, &[]).await?;
-        harness.start_load()?;
-        for _ in 0..sizes::current().rounds {
-            postgres::full(&mut harness).await?;
-        }
-        harness.finish().await
-    })
-}
-
-#[test]
 fn every_promise_is_kept_on_all_three_servers() -> anyhow::Result<()> {
     scenario::run_concurrently("servers-faults", async |folder| {
         let mut harness =
@@ -62,6 +48,20 @@ fn every_promise_is_kept_on_all_three_servers() -> anyhow::Result<()> {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn every_promise_is_kept_on_a_full_disk() -> anyhow::Result<()> {
+        scenario::run_concurrently("postgres-full", async |folder| {
+            let servers = Servers::launch(ServerSet::Postgres).await?;
+            postgres::on_small_disk(&servers.postgres).await?;
+            let mut harness = Harness::start_on(folder, servers, &[]).await?;
+            harness.start_load()?;
+            for _ in 0..sizes::current().rounds {
+                postgres::full(&mut harness).await?;
+            }
+            harness.finish().await
+        })
+    }
 
     #[test]
     fn every_promise_is_kept_on_postgres() -> anyhow::Result<()> {

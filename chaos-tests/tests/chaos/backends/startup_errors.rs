@@ -178,33 +178,37 @@ pub(super) fn logged_problems(log: &str) -> Vec<&str> {
     log.lines().filter(|line| levels.iter().any(|level| line.contains(level))).collect()
 }
 
-#[test]
-fn a_database_that_is_not_there_is_waited_for() -> anyhow::Result<()> {
-    scenario::run_concurrently("refused-silent", async |dir| {
-        let server = Server::launch(Kind::Postgres).await?;
-        server.stop().await?;
-        let mut node = Hubs::new(dir)?.hub(&[("DATABASE_URL", server.url())])?;
-        node.start(&[]).await?;
-        let client = Client::new("sender")?;
-        let ready = ready(&node)?;
-        wait::until("the hub says what it waits for", STARTUP_TIMEOUT, async || {
-            let response = client.get(&ready).await?;
-            let expected =
-                response.status == 503 && response.body.to_string().contains("waiting for PostgreSQL");
-            anyhow::ensure!(expected, "{response:?}");
-            Ok(Some(()))
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_database_that_is_not_there_is_waited_for() -> anyhow::Result<()> {
+        scenario::run_concurrently("refused-silent", async |dir| {
+            let server = Server::launch(Kind::Postgres).await?;
+            server.stop().await?;
+            let mut node = Hubs::new(dir)?.hub(&[("DATABASE_URL", server.url())])?;
+            node.start(&[]).await?;
+            let client = Client::new("sender")?;
+            let ready = ready(&node)?;
+            wait::until("the hub says what it waits for", STARTUP_TIMEOUT, async || {
+                let response = client.get(&ready).await?;
+                let expected =
+                    response.status == 503 && response.body.to_string().contains("waiting for PostgreSQL");
+                anyhow::ensure!(expected, "{response:?}");
+                Ok(Some(()))
+            })
+            .await?;
+            let complained = logged_problems(&node.log()?).len();
+            anyhow::ensure!(complained > 0, "it does not say that it waits");
+            // The hub asks about every second. If it logged each time, there would be many lines by now.
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            let log = node.log()?;
+            let logged = logged_problems(&log);
+            anyhow::ensure!(logged.len() <= complained + 2, "{} complaints: {logged:#?}", logged.len());
+            server.start().await?;
+            is_ready(&node).await?;
+            anyhow::ensure!(node.is_running().context("its process")?, "it has ended");
+            Ok(())
         })
-        .await?;
-        let complained = logged_problems(&node.log()?).len();
-        anyhow::ensure!(complained > 0, "it does not say that it waits");
-        // The hub asks about every second. If it logged each time, there would be many lines by now.
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        let log = node.log()?;
-        let logged = logged_problems(&log);
-        anyhow::ensure!(logged.len() <= complained + 2, "{} complaints: {logged:#?}", logged.len());
-        server.start().await?;
-        is_ready(&node).await?;
-        anyhow::ensure!(node.is_running().context("its process")?, "it has ended");
-        Ok(())
-    })
+    }
 }

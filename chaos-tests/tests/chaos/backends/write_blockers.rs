@@ -34,32 +34,36 @@ const STANDBY: WriteBlocker<'_> = WriteBlocker {
     expected_text: "synchronous_standby_names",
 };
 
-#[test]
-fn a_database_that_cannot_write_is_told_with_the_cause() -> anyhow::Result<()> {
-    scenario::run_concurrently("hindered", async |folder| {
-        let server = Server::launch(Kind::Postgres).await?;
-        let environment = [("DATABASE_URL", server.url())];
-        let (node, hub) = SingleHub::start(folder, &environment).await?;
-        for WriteBlocker { begin, end, expected_text } in [LOCK, STANDBY] {
-            server.exec(&["sh", "-c", begin]).await?;
-            // The hub notices even if nobody sends anything.
-            is_not_ready(&node, expected_text).await?;
-            let refused = tokio::time::timeout(REJECT_TIMEOUT, hub.send("target")).await??;
-            anyhow::ensure!(refused.status == 503, "{refused:?}");
-            let found = doctor::run_doctor(&node.data(), &environment).await?;
-            let one = find_problem(&found, "postgres")?;
-            anyhow::ensure!(one.status == "failing" && one.found.contains(expected_text), "{one:#?}");
-            server.exec(&["sh", "-c", end]).await?;
-            is_ready(&node).await?;
-            wait::until("messages are taken again", STARTUP_TIMEOUT, async || {
-                Ok((hub.send("target").await?.status == 202).then_some(()))
-            })
-            .await?;
-            hub.delivers("target").await?;
-        }
-        let log = node.log()?;
-        let problems = logged_problems(&log);
-        anyhow::ensure!(problems.len() <= 12, "{} complaints: {problems:#?}", problems.len());
-        Ok(())
-    })
+mod extended {
+    use super::*;
+
+    #[test]
+    fn a_database_that_cannot_write_is_told_with_the_cause() -> anyhow::Result<()> {
+        scenario::run_concurrently("hindered", async |folder| {
+            let server = Server::launch(Kind::Postgres).await?;
+            let environment = [("DATABASE_URL", server.url())];
+            let (node, hub) = SingleHub::start(folder, &environment).await?;
+            for WriteBlocker { begin, end, expected_text } in [LOCK, STANDBY] {
+                server.exec(&["sh", "-c", begin]).await?;
+                // The hub notices even if nobody sends anything.
+                is_not_ready(&node, expected_text).await?;
+                let refused = tokio::time::timeout(REJECT_TIMEOUT, hub.send("target")).await??;
+                anyhow::ensure!(refused.status == 503, "{refused:?}");
+                let found = doctor::run_doctor(&node.data(), &environment).await?;
+                let one = find_problem(&found, "postgres")?;
+                anyhow::ensure!(one.status == "failing" && one.found.contains(expected_text), "{one:#?}");
+                server.exec(&["sh", "-c", end]).await?;
+                is_ready(&node).await?;
+                wait::until("messages are taken again", STARTUP_TIMEOUT, async || {
+                    Ok((hub.send("target").await?.status == 202).then_some(()))
+                })
+                .await?;
+                hub.delivers("target").await?;
+            }
+            let log = node.log()?;
+            let problems = logged_problems(&log);
+            anyhow::ensure!(problems.len() <= 12, "{} complaints: {problems:#?}", problems.len());
+            Ok(())
+        })
+    }
 }

@@ -52,56 +52,6 @@ async fn wait_until_idle(harness: &Harness) -> anyhow::Result<(u64, u64)> {
     .await
 }
 
-#[test]
-fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-entries", async |folder| {
-        let mut harness = Box::pin(Harness::start_stable(folder, Store::Postgres)).await?;
-        // Long enough that no probe is due before the trip has been counted.
-        let settings = json!({ "reset_timeout_s": 10, "max_open_s": 10 });
-        let path = format!("circuit-breakers/{FAILING}/config");
-        harness.call(0, Method::PUT, &path, Some(&settings)).await?.success()?;
-        let count = sizes::current().deliveries;
-        let before = wait_until_idle(&harness).await?;
-        deliver(&harness, count).await?;
-        let after = log_counters(&harness).await?;
-        anyhow::ensure!(before == after, "{count} deliveries: {before:?} became {after:?}");
-        print_line(format!("{count} deliveries: 0 entries"))?;
-
-        harness.failing.set_behavior(Behavior::Rejects(503, None));
-        let parked = harness.post_many(harness.nodes(), FAILING, 8).await?;
-        harness.wait_for_breaker(harness.nodes(), "open everywhere", |view| !view.is_closed()).await?;
-        let tripped = log_counters(&harness).await?;
-        let entries = tripped.0 - after.0;
-        let commands = tripped.1 - after.1;
-        let most = harness.nodes().len() as u64 + 1;
-        anyhow::ensure!(entries <= most && commands <= most, "a trip: {after:?} became {tripped:?}");
-        anyhow::ensure!(commands > 0, "nothing was counted");
-        print_line(format!(
-            "a trip of {} nodes: {entries} entries, {commands} commands",
-            harness.nodes().len()
-        ))?;
-
-        for id in &parked {
-            harness.cancel(id).await?;
-        }
-        let before = wait_until_idle(&harness).await?;
-        let view = harness.breaker(0, FAILING).await?;
-        anyhow::ensure!(!view.is_closed(), "{view:?}");
-        // Three reset timeouts pass: a probe is due after the first.
-        harness.wait_hub_seconds(30).await?;
-        let after = log_counters(&harness).await?;
-        let now = harness.breaker(0, FAILING).await?;
-        anyhow::ensure!(before == after, "open with an empty queue: {before:?} became {after:?}");
-        anyhow::ensure!(view.epoch == now.epoch && view.retry_at == now.retry_at, "{view:?} became {now:?}");
-        print_line("three reset timeouts open with an empty queue: 0 entries")?;
-        harness.failing.set_behavior(Behavior::Healthy);
-        let next = harness.post_many(0..1, FAILING, 2).await?;
-        harness.wait_for_breaker(harness.nodes(), "closed everywhere", Breaker::is_closed).await?;
-        harness.wait_for_accepted(&harness.failing, &next).await?;
-        harness.verify().await.map(drop)
-    })
-}
-
 /// Sends this many messages to the healthy target in batches, and waits until they are delivered.
 async fn deliver(harness: &Harness, count: usize) -> anyhow::Result<()> {
     for from in (0..count).step_by(BATCH) {
@@ -132,37 +82,97 @@ async fn deliver(harness: &Harness, count: usize) -> anyhow::Result<()> {
     .await
 }
 
-#[test]
-fn an_idle_cluster_writes_next_to_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-idle", async |folder| {
-        let harness = Box::pin(Harness::start(folder, Store::Embedded)).await?;
-        let sizes = sizes::current();
-        populate(&harness, sizes.services).await?;
-        // Heartbeats continue during all of this.
-        let idle = async {
+mod extended {
+    use super::*;
+
+    #[test]
+    fn trips_cost_little_and_deliveries_and_open_breakers_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-entries", async |folder| {
+            let mut harness = Box::pin(Harness::start_stable(folder, Store::Postgres)).await?;
+            // Long enough that no probe is due before the trip has been counted.
+            let settings = json!({ "reset_timeout_s": 10, "max_open_s": 10 });
+            let path = format!("circuit-breakers/{FAILING}/config");
+            harness.call(0, Method::PUT, &path, Some(&settings)).await?.success()?;
+            let count = sizes::current().deliveries;
             let before = wait_until_idle(&harness).await?;
-            let checks = harness.healthy.health_checks();
-            harness.wait_hub_seconds(sizes.idle_s).await?;
+            deliver(&harness, count).await?;
             let after = log_counters(&harness).await?;
-            let checked = harness.healthy.health_checks() - checks;
-            let entries = after.0 - before.0;
-            let seconds = sizes.idle_s;
-            anyhow::ensure!(checked > 0, "nothing was checked, so this test proves nothing");
-            anyhow::ensure!(entries <= seconds, "{entries} entries in {seconds} s: {before:?}, {after:?}");
-            anyhow::ensure!(before.1 == after.1, "about breakers: {before:?}, {after:?}");
-            let instances = sizes.services * INSTANCES;
-            let breakers = sizes.services;
+            anyhow::ensure!(before == after, "{count} deliveries: {before:?} became {after:?}");
+            print_line(format!("{count} deliveries: 0 entries"))?;
+
+            harness.failing.set_behavior(Behavior::Rejects(503, None));
+            let parked = harness.post_many(harness.nodes(), FAILING, 8).await?;
+            harness.wait_for_breaker(harness.nodes(), "open everywhere", |view| !view.is_closed()).await?;
+            let tripped = log_counters(&harness).await?;
+            let entries = tripped.0 - after.0;
+            let commands = tripped.1 - after.1;
+            let most = harness.nodes().len() as u64 + 1;
+            anyhow::ensure!(entries <= most && commands <= most, "a trip: {after:?} became {tripped:?}");
+            anyhow::ensure!(commands > 0, "nothing was counted");
             print_line(format!(
-                "{instances} instances, {breakers} breakers, {checked} checks in {seconds} s: {entries} entries"
-            ))
-        };
-        let beats = send_heartbeats(&harness, sizes.services);
-        tokio::select! {
-            done = idle => done?,
-            ended = beats => ended?,
-        }
-        all_pass(&harness, sizes.services).await
-    })
+                "a trip of {} nodes: {entries} entries, {commands} commands",
+                harness.nodes().len()
+            ))?;
+
+            for id in &parked {
+                harness.cancel(id).await?;
+            }
+            let before = wait_until_idle(&harness).await?;
+            let view = harness.breaker(0, FAILING).await?;
+            anyhow::ensure!(!view.is_closed(), "{view:?}");
+            // Three reset timeouts pass: a probe is due after the first.
+            harness.wait_hub_seconds(30).await?;
+            let after = log_counters(&harness).await?;
+            let now = harness.breaker(0, FAILING).await?;
+            anyhow::ensure!(before == after, "open with an empty queue: {before:?} became {after:?}");
+            anyhow::ensure!(
+                view.epoch == now.epoch && view.retry_at == now.retry_at,
+                "{view:?} became {now:?}"
+            );
+            print_line("three reset timeouts open with an empty queue: 0 entries")?;
+            harness.failing.set_behavior(Behavior::Healthy);
+            let next = harness.post_many(0..1, FAILING, 2).await?;
+            harness.wait_for_breaker(harness.nodes(), "closed everywhere", Breaker::is_closed).await?;
+            harness.wait_for_accepted(&harness.failing, &next).await?;
+            harness.verify().await.map(drop)
+        })
+    }
+
+    #[test]
+    fn an_idle_cluster_writes_next_to_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-idle", async |folder| {
+            let harness = Box::pin(Harness::start(folder, Store::Embedded)).await?;
+            let sizes = sizes::current();
+            populate(&harness, sizes.services).await?;
+            // Heartbeats continue during all of this.
+            let idle = async {
+                let before = wait_until_idle(&harness).await?;
+                let checks = harness.healthy.health_checks();
+                harness.wait_hub_seconds(sizes.idle_s).await?;
+                let after = log_counters(&harness).await?;
+                let checked = harness.healthy.health_checks() - checks;
+                let entries = after.0 - before.0;
+                let seconds = sizes.idle_s;
+                anyhow::ensure!(checked > 0, "nothing was checked, so this test proves nothing");
+                anyhow::ensure!(
+                    entries <= seconds,
+                    "{entries} entries in {seconds} s: {before:?}, {after:?}"
+                );
+                anyhow::ensure!(before.1 == after.1, "about breakers: {before:?}, {after:?}");
+                let instances = sizes.services * INSTANCES;
+                let breakers = sizes.services;
+                print_line(format!(
+                    "{instances} instances, {breakers} breakers, {checked} checks in {seconds} s: {entries} entries"
+                ))
+            };
+            let beats = send_heartbeats(&harness, sizes.services);
+            tokio::select! {
+                done = idle => done?,
+                ended = beats => ended?,
+            }
+            all_pass(&harness, sizes.services).await
+        })
+    }
 }
 
 fn service(number: usize) -> String {

@@ -24,14 +24,6 @@ const FLAPS: FailureMode = FailureMode::Responds(Behavior::Flaps);
 /// So many throttled calls that at least one of the three nodes has seen `min_calls` of them.
 const THROTTLED: usize = 60;
 
-#[test]
-fn a_sick_target_is_left_alone_where_every_node_delivers() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-outage-postgres", async |dir| {
-        let illnesses = failure_modes(&[FailureMode::Away, ERRS, FLAPS]);
-        Box::pin(outages(dir, Store::Postgres, 503, illnesses)).await
-    })
-}
-
 /// All failure modes in a long run, otherwise only these.
 fn failure_modes(short: &'static [FailureMode]) -> &'static [FailureMode] {
     let all = &[HANGS, FailureMode::Away, ERRS, FLAPS];
@@ -160,6 +152,14 @@ async fn throttles(harness: &Harness, behavior: Behavior) -> anyhow::Result<()> 
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_sick_target_is_left_alone_where_every_node_delivers() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-outage-postgres", async |dir| {
+            let illnesses = failure_modes(&[FailureMode::Away, ERRS, FLAPS]);
+            Box::pin(outages(dir, Store::Postgres, 503, illnesses)).await
+        })
+    }
 
     #[test]
     fn a_sick_target_is_left_alone() -> anyhow::Result<()> {

@@ -115,19 +115,23 @@ fn assert_backs_off(tries: &[i64], verdict: i64) -> anyhow::Result<()> {
     Ok(())
 }
 
-mod exclusive {
+mod extended {
     use super::*;
 
-    #[test]
-    fn a_node_whose_way_is_cut_opens_no_breaker_for_the_others() -> anyhow::Result<()> {
-        scenario::run("breakers-cut-way", async |dir| Box::pin(partitioned(dir, Store::Postgres)).await)
-    }
+    mod exclusive {
+        use super::*;
 
-    /// The other nodes also get the messages that the node has fetched in advance.
-    #[test]
-    fn a_node_whose_way_is_cut_holds_no_messages_back() -> anyhow::Result<()> {
-        scenario::run("breakers-cut-way-rabbitmq", async |dir| {
-            Box::pin(partitioned(dir, Store::PostgresAndRabbitMq)).await
-        })
+        #[test]
+        fn a_node_whose_way_is_cut_opens_no_breaker_for_the_others() -> anyhow::Result<()> {
+            scenario::run("breakers-cut-way", async |dir| Box::pin(partitioned(dir, Store::Postgres)).await)
+        }
+
+        /// The other nodes also get the messages that the node has fetched in advance.
+        #[test]
+        fn a_node_whose_way_is_cut_holds_no_messages_back() -> anyhow::Result<()> {
+            scenario::run("breakers-cut-way-rabbitmq", async |dir| {
+                Box::pin(partitioned(dir, Store::PostgresAndRabbitMq)).await
+            })
+        }
     }
 }

@@ -22,11 +22,15 @@ fn every_node_knows_soon() -> anyhow::Result<()> {
     scenario::run_concurrently("breakers-knowing", async |dir| Box::pin(measure(dir, Store::Embedded)).await)
 }
 
-#[test]
-fn every_node_knows_soon_where_every_node_delivers() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-knowing-postgres", async |dir| {
-        Box::pin(measure(dir, Store::Postgres)).await
-    })
+mod extended {
+    use super::*;
+
+    #[test]
+    fn every_node_knows_soon_where_every_node_delivers() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-knowing-postgres", async |dir| {
+            Box::pin(measure(dir, Store::Postgres)).await
+        })
+    }
 }
 
 async fn measure(dir: &TestDir, store: Store) -> anyhow::Result<()> {

@@ -15,66 +15,73 @@ const SURVIVOR: usize = 2;
 /// The fewest attempts that are examined.
 const MIN_ATTEMPTS: usize = 3;
 
-#[test]
-fn without_a_quorum_a_node_tries_little_and_forgets_nothing() -> anyhow::Result<()> {
-    scenario::run_concurrently("breakers-quorum", async |folder| {
-        let mut harness = Box::pin(Harness::start(folder, Store::Postgres)).await?;
-        harness.failing.set_behavior(Behavior::Rejects(503, None));
-        let parked = harness.post_many(harness.nodes(), FAILING, 8).await?;
-        harness.wait_for_breaker(harness.nodes(), "open everywhere", |view| !view.is_closed()).await?;
-        for node in [0, 1] {
-            harness.cluster.kill(node).await?;
-        }
-        leaderless(&harness).await?;
-        let agreed = harness.breaker(SURVIVOR, FAILING).await?;
-        anyhow::ensure!(!agreed.is_closed(), "the cluster had agreed that it is open: {agreed:?}");
-        let id = harness.cluster.view(SURVIVOR).await?.node_id;
-        let since = harness.sql("SELECT clock_timestamp()").await?;
-        harness.failing.set_behavior(Behavior::Rejects(503, None));
-        let before = attempt_times(&harness, id, FAILING, &since).await?.len();
-        wait::until("it tries by itself", TRANSITION_TIMEOUT, async || {
-            Ok((attempt_times(&harness, id, FAILING, &since).await?.len() > before + MIN_ATTEMPTS)
-                .then_some(()))
-        })
-        .await?;
+mod extended {
+    use super::*;
 
-        // Another target fails meanwhile: the node decides by itself to stop sending.
-        harness.healthy.set_behavior(Behavior::Rejects(503, None));
-        harness.post_many(SURVIVOR..SURVIVOR + 1, HEALTHY, 8).await?;
-        wait::until("it has its own verdict", TRANSITION_TIMEOUT, async || {
-            Ok(harness.breaker(SURVIVOR, HEALTHY).await?.is_locally_open(id).then_some(()))
-        })
-        .await?;
-        let turned = harness.sql("SELECT clock_timestamp() + interval '1 second'").await?;
-        wait::until("it tries that one by itself, too", TRANSITION_TIMEOUT, async || {
-            Ok((attempt_times(&harness, id, HEALTHY, &turned).await?.len() >= MIN_ATTEMPTS).then_some(()))
-        })
-        .await?;
-        for (target, since) in [(FAILING, &since), (HEALTHY, &turned)] {
-            let tries = attempt_times(&harness, id, target, since).await?;
-            let apart = tries.windows(2).all(|pair| matches!(pair, [one, next] if next - one >= 1_000));
-            anyhow::ensure!(apart, "{target}: tries within one reset timeout: {tries:?}");
-            print_line(format!(
-                "{target}: without a quorum {} tries, each a second or more apart",
-                tries.len()
-            ))?;
-        }
-        let now = harness.breaker(SURVIVOR, FAILING).await?;
-        anyhow::ensure!(now.epoch == agreed.epoch && now.state == agreed.state, "{agreed:?} became {now:?}");
-        leaderless(&harness).await?;
+    #[test]
+    fn without_a_quorum_a_node_tries_little_and_forgets_nothing() -> anyhow::Result<()> {
+        scenario::run_concurrently("breakers-quorum", async |folder| {
+            let mut harness = Box::pin(Harness::start(folder, Store::Postgres)).await?;
+            harness.failing.set_behavior(Behavior::Rejects(503, None));
+            let parked = harness.post_many(harness.nodes(), FAILING, 8).await?;
+            harness.wait_for_breaker(harness.nodes(), "open everywhere", |view| !view.is_closed()).await?;
+            for node in [0, 1] {
+                harness.cluster.kill(node).await?;
+            }
+            leaderless(&harness).await?;
+            let agreed = harness.breaker(SURVIVOR, FAILING).await?;
+            anyhow::ensure!(!agreed.is_closed(), "the cluster had agreed that it is open: {agreed:?}");
+            let id = harness.cluster.view(SURVIVOR).await?.node_id;
+            let since = harness.sql("SELECT clock_timestamp()").await?;
+            harness.failing.set_behavior(Behavior::Rejects(503, None));
+            let before = attempt_times(&harness, id, FAILING, &since).await?.len();
+            wait::until("it tries by itself", TRANSITION_TIMEOUT, async || {
+                Ok((attempt_times(&harness, id, FAILING, &since).await?.len() > before + MIN_ATTEMPTS)
+                    .then_some(()))
+            })
+            .await?;
 
-        resumes_without_closing(&harness, &parked, &agreed).await?;
-        others_come_back(&mut harness).await?;
-        // Until the restarted nodes hear from a leader, they use the state from before they died, and may have emptied the queue.
-        // An open breaker without messages stays open, so send some.
-        harness.post_many(harness.nodes(), FAILING, 2).await?;
-        let views =
-            harness.wait_for_breaker(harness.nodes(), "closed everywhere", Breaker::is_closed).await?;
-        let epochs: Vec<_> = views.iter().map(|view| view.epoch).collect();
-        print_line(format!("closed again at epochs {epochs:?}"))?;
-        harness.wait_for_accepted(&harness.failing, &parked).await?;
-        harness.verify().await.map(drop)
-    })
+            // Another target fails meanwhile: the node decides by itself to stop sending.
+            harness.healthy.set_behavior(Behavior::Rejects(503, None));
+            harness.post_many(SURVIVOR..SURVIVOR + 1, HEALTHY, 8).await?;
+            wait::until("it has its own verdict", TRANSITION_TIMEOUT, async || {
+                Ok(harness.breaker(SURVIVOR, HEALTHY).await?.is_locally_open(id).then_some(()))
+            })
+            .await?;
+            let turned = harness.sql("SELECT clock_timestamp() + interval '1 second'").await?;
+            wait::until("it tries that one by itself, too", TRANSITION_TIMEOUT, async || {
+                Ok((attempt_times(&harness, id, HEALTHY, &turned).await?.len() >= MIN_ATTEMPTS).then_some(()))
+            })
+            .await?;
+            for (target, since) in [(FAILING, &since), (HEALTHY, &turned)] {
+                let tries = attempt_times(&harness, id, target, since).await?;
+                let apart = tries.windows(2).all(|pair| matches!(pair, [one, next] if next - one >= 1_000));
+                anyhow::ensure!(apart, "{target}: tries within one reset timeout: {tries:?}");
+                print_line(format!(
+                    "{target}: without a quorum {} tries, each a second or more apart",
+                    tries.len()
+                ))?;
+            }
+            let now = harness.breaker(SURVIVOR, FAILING).await?;
+            anyhow::ensure!(
+                now.epoch == agreed.epoch && now.state == agreed.state,
+                "{agreed:?} became {now:?}"
+            );
+            leaderless(&harness).await?;
+
+            resumes_without_closing(&harness, &parked, &agreed).await?;
+            others_come_back(&mut harness).await?;
+            // Until the restarted nodes hear from a leader, they use the state from before they died, and may have emptied the queue.
+            // An open breaker without messages stays open, so send some.
+            harness.post_many(harness.nodes(), FAILING, 2).await?;
+            let views =
+                harness.wait_for_breaker(harness.nodes(), "closed everywhere", Breaker::is_closed).await?;
+            let epochs: Vec<_> = views.iter().map(|view| view.epoch).collect();
+            print_line(format!("closed again at epochs {epochs:?}"))?;
+            harness.wait_for_accepted(&harness.failing, &parked).await?;
+            harness.verify().await.map(drop)
+        })
+    }
 }
 
 /// Makes both targets healthy again. The node notices when an attempt succeeds, but without the others it closes no breaker.

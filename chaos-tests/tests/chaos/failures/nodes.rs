@@ -47,30 +47,6 @@ fn in_a_partition_the_majority_works_and_the_minority_refuses_writes() -> anyhow
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_is_replaced_unready_and_named() -> anyhow::Result<()> {
-    scenario::run_concurrently("hung-disk", async |dir| {
-        let hub = Harness::start(dir, 3, &[]).await?;
-        let sick = hub.cluster.messages_leader().await?;
-        let well = (sick + 1) % 3;
-        let sick_id = hub.cluster.view(sick).await?.node_id;
-        hub.cluster.move_control_leader(sick).await?;
-        let disk = hub.cluster.nodes[sick].disk();
-
-        disk.start(Fault::Hang)?;
-        let sent = hub.delivers(well).await?;
-        hub.completes_a_saga(well).await?;
-
-        anyhow::ensure!(disk.has_hung()?, "no write met the fault");
-        hub.readiness_says(sick, 503, "its disk hangs").await?;
-        anyhow::ensure!(hub.finding(well, "its disk hangs").await?["node"] == sick_id);
-
-        disk.clear_fault(Fault::Hang)?;
-        hub.cluster.ready().await?;
-        hub.reaches(sick, &sent, "delivered").await.map(drop)
-    })
-}
-
-#[test]
 fn a_node_that_starts_with_a_fast_clock_and_no_leader_issues_no_ids_from_the_future() -> anyhow::Result<()> {
     scenario::run_concurrently("fast-clock", async |dir| {
         let mut hub = Harness::start(dir, 3, &[]).await?;
@@ -85,32 +61,60 @@ fn a_node_that_starts_with_a_fast_clock_and_no_leader_issues_no_ids_from_the_fut
     })
 }
 
-#[test]
-fn sends_to_a_node_that_starts_alone_with_a_fast_clock_do_not_move_its_ids_ahead() -> anyhow::Result<()> {
-    scenario::run_concurrently("fast-clock-alone", async |dir| {
-        let mut hub = Harness::start(dir, 3, &[]).await?;
-        hub.cluster.kill_all().await?;
-
-        hub.cluster.nodes[0].disk().step_clock(600)?;
-        hub.cluster.restart(0).await?;
-        hub.refuses(0, "/messages", &message()).await?;
-
-        hub.cluster.restart(1).await?;
-        hub.issues_no_ids_from_the_future(0, 1).await
-    })
-}
-
-mod exclusive {
+mod extended {
     use super::*;
 
     #[test]
-    fn nodes_work_60_ms_apart_and_name_the_raft_profile_when_too_far() -> anyhow::Result<()> {
-        scenario::run("distance", async |dir| {
-            let (hub, proxies) = start_behind_proxies(dir, Duration::from_millis(30)).await?;
-            hub.completes_a_saga(1).await?;
+    fn a_leader_whose_disk_hangs_is_replaced_unready_and_named() -> anyhow::Result<()> {
+        scenario::run_concurrently("hung-disk", async |dir| {
+            let hub = Harness::start(dir, 3, &[]).await?;
+            let sick = hub.cluster.messages_leader().await?;
+            let well = (sick + 1) % 3;
+            let sick_id = hub.cluster.view(sick).await?.node_id;
+            hub.cluster.move_control_leader(sick).await?;
+            let disk = hub.cluster.nodes[sick].disk();
 
-            proxies.iter().for_each(|proxy| proxy.set_latency(Duration::from_millis(200)));
-            hub.readiness_says(0, 503, "raft.profile").await
+            disk.start(Fault::Hang)?;
+            let sent = hub.delivers(well).await?;
+            hub.completes_a_saga(well).await?;
+
+            anyhow::ensure!(disk.has_hung()?, "no write met the fault");
+            hub.readiness_says(sick, 503, "its disk hangs").await?;
+            anyhow::ensure!(hub.finding(well, "its disk hangs").await?["node"] == sick_id);
+
+            disk.clear_fault(Fault::Hang)?;
+            hub.cluster.ready().await?;
+            hub.reaches(sick, &sent, "delivered").await.map(drop)
         })
+    }
+
+    #[test]
+    fn sends_to_a_node_that_starts_alone_with_a_fast_clock_do_not_move_its_ids_ahead() -> anyhow::Result<()> {
+        scenario::run_concurrently("fast-clock-alone", async |dir| {
+            let mut hub = Harness::start(dir, 3, &[]).await?;
+            hub.cluster.kill_all().await?;
+
+            hub.cluster.nodes[0].disk().step_clock(600)?;
+            hub.cluster.restart(0).await?;
+            hub.refuses(0, "/messages", &message()).await?;
+
+            hub.cluster.restart(1).await?;
+            hub.issues_no_ids_from_the_future(0, 1).await
+        })
+    }
+
+    mod exclusive {
+        use super::*;
+
+        #[test]
+        fn nodes_work_60_ms_apart_and_name_the_raft_profile_when_too_far() -> anyhow::Result<()> {
+            scenario::run("distance", async |dir| {
+                let (hub, proxies) = start_behind_proxies(dir, Duration::from_millis(30)).await?;
+                hub.completes_a_saga(1).await?;
+
+                proxies.iter().for_each(|proxy| proxy.set_latency(Duration::from_millis(200)));
+                hub.readiness_says(0, 503, "raft.profile").await
+            })
+        }
     }
 }

@@ -18,11 +18,6 @@ use super::api::Api;
 /// Paces the publisher during the backfill. At full speed, it would take most of the processors.
 const PAUSE_PER_PUBLICATION: Duration = Duration::from_millis(8);
 
-#[test]
-fn a_new_subscriber_gets_each_key_whole_and_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
-    run("backfill", None)
-}
-
 /// What a subscriber has got.
 #[derive(Default)]
 struct Inbox {
@@ -175,6 +170,11 @@ async fn kill_leaders(cluster: &mut Cluster, api: &Api, is_embedded: bool) -> an
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_new_subscriber_gets_each_key_whole_and_in_order_while_leaders_are_killed() -> anyhow::Result<()> {
+        run("backfill", None)
+    }
 
     #[test]
     fn a_new_subscriber_gets_each_key_whole_and_in_order_on_postgres() -> anyhow::Result<()> {

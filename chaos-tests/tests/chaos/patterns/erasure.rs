@@ -190,28 +190,34 @@ fn erased_content_leaves_the_files_and_backups_of_the_built_in_store_despite_a_k
     })
 }
 
-#[test]
-fn erased_content_is_in_no_row_of_postgres_no_cached_response_and_no_file() -> anyhow::Result<()> {
-    scenario::run_concurrently("erasure-postgres", async |dir| {
-        let (postgres, redis) =
-            tokio::try_join!(Server::launch(Kind::Postgres), Server::launch(Kind::Redis))?;
-        let environment = [("DATABASE_URL", postgres.url()), ("REDIS_URL", redis.url())];
-        let cluster = Cluster::start_with(dir, 1, SETTINGS, &environment).await?;
-        erase_a_customer(&cluster).await?;
+mod extended {
+    use super::*;
 
-        let tables = postgres.sql("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").await?;
-        let rows_with = async |text: &str| {
-            // A `bytea` is shown in hex.
-            let count = |table| {
-                format!(
-                    "(SELECT count(*) FROM {table} t WHERE t::text ~ ('{text}|' || encode('{text}', 'hex')))"
+    #[test]
+    fn erased_content_is_in_no_row_of_postgres_no_cached_response_and_no_file() -> anyhow::Result<()> {
+        scenario::run_concurrently("erasure-postgres", async |dir| {
+            let (postgres, redis) =
+                tokio::try_join!(Server::launch(Kind::Postgres), Server::launch(Kind::Redis))?;
+            let environment = [("DATABASE_URL", postgres.url()), ("REDIS_URL", redis.url())];
+            let cluster = Cluster::start_with(dir, 1, SETTINGS, &environment).await?;
+            erase_a_customer(&cluster).await?;
+
+            let tables = postgres.sql("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").await?;
+            let rows_with = async |text: &str| {
+                // A `bytea` is shown in hex.
+                let count = |table| {
+                    format!(
+                        "(SELECT count(*) FROM {table} t WHERE t::text ~ ('{text}|' || encode('{text}', 'hex')))"
+                    )
+                };
+                let counts: Vec<_> = tables.split_whitespace().map(count).collect();
+                anyhow::Ok(
+                    postgres.sql(&format!("SELECT {}", counts.join(" + "))).await?.trim().parse::<u32>()?,
                 )
             };
-            let counts: Vec<_> = tables.split_whitespace().map(count).collect();
-            anyhow::Ok(postgres.sql(&format!("SELECT {}", counts.join(" + "))).await?.trim().parse::<u32>()?)
-        };
-        ensure!(rows_with(OTHER).await? > 0, "the search finds no text");
-        ensure!(rows_with(MARKER).await? == 0, "a row has the text");
-        wait_until_no_file_has_it(&cluster).await
-    })
+            ensure!(rows_with(OTHER).await? > 0, "the search finds no text");
+            ensure!(rows_with(MARKER).await? == 0, "a row has the text");
+            wait_until_no_file_has_it(&cluster).await
+        })
+    }
 }

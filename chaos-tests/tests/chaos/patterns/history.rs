@@ -46,63 +46,64 @@ async fn wait_until_sagas_end(api: &Api) -> anyhow::Result<()> {
     .await
 }
 
-#[test]
-fn the_limit_spares_the_publications_of_a_running_backfill() -> anyhow::Result<()> {
-    const COUNT: usize = 10;
-
-    scenario::run_concurrently("history-backfill", async |dir| {
-        let cluster =
-            Cluster::start(dir, 1, &["messages.retention_bytes=16MiB", "messages.backlog_limit=10"]).await?;
-        let api = Api::new(&cluster)?;
-        api.put("/topics/events").await?;
-        api.register_pull("late").await?;
-        let publication = json!({ "topic": "events", "message_type": "chaos.history", "content": 1 });
-        let publish = async |key: &str| {
-            let id = send(&api, "/messages", key, &publication).await?;
-            api.get(&format!("/messages/{id}?wait=30")).await?;
-            anyhow::Ok(id)
-        };
-        let first = publish("first").await?;
-        for number in 1..COUNT {
-            publish(&number.to_string()).await?;
-        }
-
-        // The job fills half of the backlog, and then waits.
-        let subscribe = async |service: &str| {
-            let since = json!({ "since": "2020-01-01T00:00:00Z" });
-            api.call(Method::PUT, &format!("/topics/events/subscriptions/{service}"), Some(&since))
-                .await?
-                .success()
-        };
-        ensure!(subscribe("late").await?.text("history_since").is_err(), "nothing is deleted yet");
-
-        // Open messages keep the store above its limit, which takes newer history instead.
-        for number in 0..20 {
-            let idle = format!("idle-{}", number % 2);
-            api.register_pull(&idle).await?;
-            send_megabyte(&cluster, 0, &idle, &format!("large-{number}")).await?;
-        }
-        api.put("/topics/other").await?;
-        wait_until_deleted(&api, &send(&api, "/messages", "newer", &message("other", "")).await?).await?;
-
-        let mut received = 0;
-        wait::until("the subscriber has all publications", DELIVERY_TIMEOUT, async || {
-            for copy in api.receive("late", 60).await? {
-                api.post(&format!("{}/ack", message_path(&copy)?), &json!({})).await?;
-                received += 1;
-            }
-            Ok((received == COUNT).then_some(()))
-        })
-        .await?;
-
-        wait_until_deleted(&api, &first).await?;
-        subscribe("idle-0").await?.text("history_since").context("the gap is not named")?;
-        Ok(())
-    })
-}
-
 mod extended {
     use super::*;
+
+    #[test]
+    fn the_limit_spares_the_publications_of_a_running_backfill() -> anyhow::Result<()> {
+        const COUNT: usize = 10;
+
+        scenario::run_concurrently("history-backfill", async |dir| {
+            let cluster =
+                Cluster::start(dir, 1, &["messages.retention_bytes=16MiB", "messages.backlog_limit=10"])
+                    .await?;
+            let api = Api::new(&cluster)?;
+            api.put("/topics/events").await?;
+            api.register_pull("late").await?;
+            let publication = json!({ "topic": "events", "message_type": "chaos.history", "content": 1 });
+            let publish = async |key: &str| {
+                let id = send(&api, "/messages", key, &publication).await?;
+                api.get(&format!("/messages/{id}?wait=30")).await?;
+                anyhow::Ok(id)
+            };
+            let first = publish("first").await?;
+            for number in 1..COUNT {
+                publish(&number.to_string()).await?;
+            }
+
+            // The job fills half of the backlog, and then waits.
+            let subscribe = async |service: &str| {
+                let since = json!({ "since": "2020-01-01T00:00:00Z" });
+                api.call(Method::PUT, &format!("/topics/events/subscriptions/{service}"), Some(&since))
+                    .await?
+                    .success()
+            };
+            ensure!(subscribe("late").await?.text("history_since").is_err(), "nothing is deleted yet");
+
+            // Open messages keep the store above its limit, which takes newer history instead.
+            for number in 0..20 {
+                let idle = format!("idle-{}", number % 2);
+                api.register_pull(&idle).await?;
+                send_megabyte(&cluster, 0, &idle, &format!("large-{number}")).await?;
+            }
+            api.put("/topics/other").await?;
+            wait_until_deleted(&api, &send(&api, "/messages", "newer", &message("other", "")).await?).await?;
+
+            let mut received = 0;
+            wait::until("the subscriber has all publications", DELIVERY_TIMEOUT, async || {
+                for copy in api.receive("late", 60).await? {
+                    api.post(&format!("{}/ack", message_path(&copy)?), &json!({})).await?;
+                    received += 1;
+                }
+                Ok((received == COUNT).then_some(()))
+            })
+            .await?;
+
+            wait_until_deleted(&api, &first).await?;
+            subscribe("idle-0").await?.text("history_since").context("the gap is not named")?;
+            Ok(())
+        })
+    }
 
     #[test]
     fn default_volumes_refuse_nothing_while_history_passes_through_and_nodes_restart() -> anyhow::Result<()> {

@@ -17,21 +17,6 @@ fn a_lease_survives_all_nodes_and_the_repeat_of_its_caller_gets_the_reply() -> a
     scenario::run_concurrently("lease", async |dir| long_job(Cluster::start(dir, 3, &[]).await?).await)
 }
 
-#[test]
-fn a_lease_survives_the_freeze_of_a_lone_node() -> anyhow::Result<()> {
-    scenario::run_concurrently("lease-freeze", async |dir| {
-        frozen_job(Cluster::start(dir, 1, &[]).await?).await
-    })
-}
-
-#[test]
-fn a_lease_survives_the_freeze_of_a_lone_node_with_postgres() -> anyhow::Result<()> {
-    scenario::run_concurrently("lease-freeze-postgres", async |dir| {
-        let backends = Backends::find(ServerSet::Postgres).await?;
-        frozen_job(Cluster::start_with(dir, 1, &[], &backends.environment()).await?).await
-    })
-}
-
 async fn frozen_job(cluster: Cluster) -> anyhow::Result<()> {
     let api = Api::new(&cluster)?;
     let node = cluster.nodes.first().context("a node")?;
@@ -93,6 +78,21 @@ async fn long_job(mut cluster: Cluster) -> anyhow::Result<()> {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_lease_survives_the_freeze_of_a_lone_node() -> anyhow::Result<()> {
+        scenario::run_concurrently("lease-freeze", async |dir| {
+            frozen_job(Cluster::start(dir, 1, &[]).await?).await
+        })
+    }
+
+    #[test]
+    fn a_lease_survives_the_freeze_of_a_lone_node_with_postgres() -> anyhow::Result<()> {
+        scenario::run_concurrently("lease-freeze-postgres", async |dir| {
+            let backends = Backends::find(ServerSet::Postgres).await?;
+            frozen_job(Cluster::start_with(dir, 1, &[], &backends.environment()).await?).await
+        })
+    }
 
     #[test]
     fn a_lease_and_its_reply_survive_all_nodes_on_all_three_servers() -> anyhow::Result<()> {

@@ -9,42 +9,46 @@ use serde_json::{Value, json};
 
 use super::api::{Api, message_path};
 
-#[test]
-fn what_a_cut_off_node_accepts_does_not_reach_the_next_owner_of_the_name() -> anyhow::Result<()> {
-    scenario::run_concurrently("reused-names", async |dir| {
-        let postgres = Server::launch(Kind::Postgres).await?;
-        let mut cluster = Cluster::start_with(dir, 3, &[], &[("DATABASE_URL", postgres.url())]).await?;
-        let (stale, current) = (Api::at(&cluster, 0)?, Api::at(&cluster, 1)?);
-        stale.register_pull("billing").await?;
-        stale.put("/topics/orders").await?;
-        stale.get("/topics/orders").await?;
+mod extended {
+    use super::*;
 
-        cluster.nodes[0].stop().await?;
-        swap_kinds(&current).await?;
-        cluster.kill(1).await?;
-        cluster.kill(2).await?;
+    #[test]
+    fn what_a_cut_off_node_accepts_does_not_reach_the_next_owner_of_the_name() -> anyhow::Result<()> {
+        scenario::run_concurrently("reused-names", async |dir| {
+            let postgres = Server::launch(Kind::Postgres).await?;
+            let mut cluster = Cluster::start_with(dir, 3, &[], &[("DATABASE_URL", postgres.url())]).await?;
+            let (stale, current) = (Api::at(&cluster, 0)?, Api::at(&cluster, 1)?);
+            stale.register_pull("billing").await?;
+            stale.put("/topics/orders").await?;
+            stale.get("/topics/orders").await?;
 
-        cluster.restart(0).await?;
-        let charge = send(&stale, "billing").await?;
-        let publication = send(&stale, "orders").await?;
-        cluster.kill(0).await?;
-        cluster.restart_all().await?;
+            cluster.nodes[0].stop().await?;
+            swap_kinds(&current).await?;
+            cluster.kill(1).await?;
+            cluster.kill(2).await?;
 
-        // A fresh read makes sure that this node has caught up.
-        current.get("/topics/billing").await?;
-        let event = send(&current, "billing").await?;
-        let order = send(&current, "orders").await?;
+            cluster.restart(0).await?;
+            let charge = send(&stale, "billing").await?;
+            let publication = send(&stale, "orders").await?;
+            cluster.kill(0).await?;
+            cluster.restart_all().await?;
 
-        let (published, pulled) =
-            (receive_all(&current, "audit").await?, receive_all(&current, "orders").await?);
-        anyhow::ensure!(published.len() == 1 && pulled.len() == 1, "diverted: {published:?}, {pulled:?}");
-        anyhow::ensure!(
-            message_path(&pulled[0])? == order && current.get(&event).await?["status"] == "delivered"
-        );
+            // A fresh read makes sure that this node has caught up.
+            current.get("/topics/billing").await?;
+            let event = send(&current, "billing").await?;
+            let order = send(&current, "orders").await?;
 
-        expect_dead_letter(&current, &charge, "a topic has that name now").await?;
-        expect_dead_letter(&current, &publication, "a service has that name now").await
-    })
+            let (published, pulled) =
+                (receive_all(&current, "audit").await?, receive_all(&current, "orders").await?);
+            anyhow::ensure!(published.len() == 1 && pulled.len() == 1, "diverted: {published:?}, {pulled:?}");
+            anyhow::ensure!(
+                message_path(&pulled[0])? == order && current.get(&event).await?["status"] == "delivered"
+            );
+
+            expect_dead_letter(&current, &charge, "a topic has that name now").await?;
+            expect_dead_letter(&current, &publication, "a service has that name now").await
+        })
+    }
 }
 
 async fn swap_kinds(api: &Api) -> anyhow::Result<()> {

@@ -33,56 +33,60 @@ struct Records {
     ticks: BTreeMap<i64, BTreeSet<String>>,
 }
 
-#[test]
-fn the_leader_may_die_between_any_two_steps_of_a_saga_or_a_firing() -> anyhow::Result<()> {
-    scenario::run_concurrently("sagas-steps", async |dir| {
-        run(Cluster::start(dir, 3, &[]).await?, async |cluster, _| {
-            for point in [
-                "saga_moved",
-                "saga_sent",
-                "saga_discarded",
-                "saga_observed",
-                "saga_ended",
-                "schedule_fired",
-                "schedule_stored",
-            ] {
-                let leader = cluster.kill_control_leader_at(point, 2).await?;
-                cluster.restart(leader).await?;
-                cluster.ready().await?;
-            }
-            Ok(())
-        })
-        .await
-    })
-}
+mod extended {
+    use super::*;
 
-#[test]
-fn sagas_and_firings_outlive_killed_and_frozen_leaders_on_postgres_with_a_retention_of_a_second()
--> anyhow::Result<()> {
-    scenario::run_concurrently("sagas-servers", async |dir| {
-        let backends = Backends::find(ServerSet::Everything).await?;
-        let cluster =
-            Cluster::start_with(dir, 3, &["messages.retention=1s"], &backends.environment()).await?;
-        run(cluster, async |cluster, records| {
-            for _ in 0..sizes::current().leader_faults {
-                let leader = cluster.kill_control_leader().await?;
-                transferred(records).await?;
-                cluster.restart(leader).await?;
-                cluster.ready().await?;
-            }
-            // When it wakes up, it still reaches the database.
-            let leader = cluster.control_leader().await?;
-            let frozen = cluster.nodes.get(leader).context("the leader")?;
-            frozen.freeze().await?;
-            wait::until("another node leads", READY_TIMEOUT, async || {
-                Ok((cluster.control_leader().await? != leader).then_some(()))
+    #[test]
+    fn the_leader_may_die_between_any_two_steps_of_a_saga_or_a_firing() -> anyhow::Result<()> {
+        scenario::run_concurrently("sagas-steps", async |dir| {
+            run(Cluster::start(dir, 3, &[]).await?, async |cluster, _| {
+                for point in [
+                    "saga_moved",
+                    "saga_sent",
+                    "saga_discarded",
+                    "saga_observed",
+                    "saga_ended",
+                    "schedule_fired",
+                    "schedule_stored",
+                ] {
+                    let leader = cluster.kill_control_leader_at(point, 2).await?;
+                    cluster.restart(leader).await?;
+                    cluster.ready().await?;
+                }
+                Ok(())
             })
-            .await?;
-            transferred(records).await?;
-            frozen.thaw()
+            .await
         })
-        .await
-    })
+    }
+
+    #[test]
+    fn sagas_and_firings_outlive_killed_and_frozen_leaders_on_postgres_with_a_retention_of_a_second()
+    -> anyhow::Result<()> {
+        scenario::run_concurrently("sagas-servers", async |dir| {
+            let backends = Backends::find(ServerSet::Everything).await?;
+            let cluster =
+                Cluster::start_with(dir, 3, &["messages.retention=1s"], &backends.environment()).await?;
+            run(cluster, async |cluster, records| {
+                for _ in 0..sizes::current().leader_faults {
+                    let leader = cluster.kill_control_leader().await?;
+                    transferred(records).await?;
+                    cluster.restart(leader).await?;
+                    cluster.ready().await?;
+                }
+                // When it wakes up, it still reaches the database.
+                let leader = cluster.control_leader().await?;
+                let frozen = cluster.nodes.get(leader).context("the leader")?;
+                frozen.freeze().await?;
+                wait::until("another node leads", READY_TIMEOUT, async || {
+                    Ok((cluster.control_leader().await? != leader).then_some(()))
+                })
+                .await?;
+                transferred(records).await?;
+                frozen.thaw()
+            })
+            .await
+        })
+    }
 }
 
 async fn run(

@@ -17,11 +17,6 @@ const STEPS: u64 = 300;
 const KEYS: usize = 3;
 const SETTINGS: &[&str] = &["messages.backlog_limit=8"];
 
-#[test]
-fn a_strict_subscriber_gets_each_key_whole_and_in_order_while_people_repair_things() -> anyhow::Result<()> {
-    scenario::run_concurrently("strict", async |dir| run(Cluster::start(dir, 1, SETTINGS).await?).await)
-}
-
 async fn run(mut cluster: Cluster) -> anyhow::Result<()> {
     let mut world = Scenario { api: Api::new(&cluster)?, keys: Default::default(), seen: BTreeSet::new() };
     let delivery = json!({ "mode": "pull", "ordering": "strict" });
@@ -304,6 +299,12 @@ impl Scenario {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn a_strict_subscriber_gets_each_key_whole_and_in_order_while_people_repair_things() -> anyhow::Result<()>
+    {
+        scenario::run_concurrently("strict", async |dir| run(Cluster::start(dir, 1, SETTINGS).await?).await)
+    }
 
     #[test]
     fn a_strict_subscriber_gets_each_key_whole_and_in_order_on_all_three_servers() -> anyhow::Result<()> {

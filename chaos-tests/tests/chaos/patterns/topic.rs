@@ -19,11 +19,6 @@ const KEYS: usize = 50;
 /// How far a publisher runs ahead of its slowest subscriber.
 const MAX_LAG: usize = 3;
 
-#[test]
-fn subscribers_get_each_key_in_order_on_all_three_servers() -> anyhow::Result<()> {
-    run("topic-servers", Some(ServerSet::Everything))
-}
-
 fn run(name: &str, servers: Option<ServerSet>) -> anyhow::Result<()> {
     scenario::run_concurrently(name, async |dir| {
         let backends = try_join_all(servers.map(Backends::find)).await?;
@@ -112,6 +107,11 @@ async fn drained(api: &Api) -> anyhow::Result<()> {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn subscribers_get_each_key_in_order_on_all_three_servers() -> anyhow::Result<()> {
+        run("topic-servers", Some(ServerSet::Everything))
+    }
 
     #[test]
     fn subscribers_get_each_key_in_order_while_leaders_are_killed() -> anyhow::Result<()> {

@@ -79,35 +79,6 @@ async fn who_locks_the_tables_is_named_and_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_result_is_still_written_if_its_lease_ended_while_the_tables_were_locked() {
-    let db = TestDatabase::with_manual_clock().await;
-    let clock = Arc::new(ManualClock::default());
-    let node = Node::start_with(&db.url, 1, clock.clone(), |_| {});
-    for _ in 0..2 {
-        node.accept(node.message("target")).await.unwrap();
-    }
-    let claimed = node.claim("target", 2).await;
-    let mut outsider = db.connect().await;
-    outsider.execute("BEGIN; LOCK TABLE deliveries").await.unwrap();
-    wait_until("writes are held back", || async { node.store.write_problem().is_some() }).await;
-    advance(&db, &clock, LEASE).await;
-    // After a shorter lock, the results would get less time.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    outsider.execute("COMMIT").await.unwrap();
-    // This also ends leases.
-    wait_until("the lock is gone", || async { node.store.due().await.is_ok() }).await;
-    let end = delivered(&node, &claimed[0]);
-    assert_eq!(node.store.settle(vec![end], deadline()).await.unwrap(), [true]);
-    wait_until("the other lease is ended", || async {
-        let want = FreeSlots::new(service("target"), 1, LEASE);
-        node.store.claim(vec![want], deadline()).await.is_ok_and(|claimed| !claimed.is_empty())
-    })
-    .await;
-    outsider.close().await.unwrap();
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_result_that_breaks_a_constraint_is_refused_for_good_and_the_others_can_be_written() {
     let db = TestDatabase::migrated().await;
     let node = Node::start(&db.url, 1);
@@ -127,34 +98,6 @@ async fn a_result_that_breaks_a_constraint_is_refused_for_good_and_the_others_ca
     );
     assert_eq!(node.store.settle(ends[1..].to_vec(), deadline()).await.unwrap(), [true]);
     assert_eq!(node.store.write_problem(), None, "it still accepts messages");
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_is_gone_is_named_and_holds_nobody_up() {
-    let server = Server::launch(Kind::Postgres).await.unwrap();
-    let db = TestDatabase { url: server.url() };
-    hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
-    let node = Node::start(&db.url, 1);
-    let mut sent = vec![send(&node).await];
-    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'").await.unwrap();
-    server.sql("SELECT pg_reload_conf()").await.unwrap();
-    // The server's sessions notice the change one after the other.
-    wait_until("the standby is waited for", || async {
-        node.store.write_problem().is_some_and(|why| why.contains("\"gone\""))
-    })
-    .await;
-    sent.push(send(&node).await);
-    assert!(is_refused(&sent[1].1, "synchronous_standby_names"), "{:?}", sent[1].1);
-    assert!(diagnosed_problem(&db).await.contains("synchronous_standby_names"));
-    // A write that waits for the standby cannot be cancelled, so no more may follow it.
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'message-hub'";
-    assert!(db.query_i64(sessions).await <= 16, "sessions pile up");
-    server.sql("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
-    server.sql("SELECT pg_reload_conf()").await.unwrap();
-    wait_until_healthy(&node).await;
-    assert_results_match_rows(&db, &sent).await;
     node.stop().await;
 }
 
@@ -182,35 +125,95 @@ async fn a_message_that_waits_for_a_standby_is_unknown() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_is_named() {
-    let server = Server::launch(Kind::Postgres).await.unwrap();
-    server.exec(&["mkdir", "-m", "700", "/dev/shm/disk"]).await.unwrap();
-    server.sql("CREATE TABLESPACE small LOCATION '/dev/shm/disk'").await.unwrap();
-    server.sql("ALTER DATABASE message_hub SET default_tablespace = small").await.unwrap();
-    let db = TestDatabase { url: server.url() };
-    hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
-    let node = Node::start(&db.url, 1);
-    let mut sent = vec![send(&node).await];
-    let fill =
-        "dd if=/dev/zero of=/dev/shm/filler bs=1M 2>&1; dd if=/dev/zero of=/dev/shm/rest bs=4k 2>&1 || true";
-    let told = server.exec(&["sh", "-c", fill]).await.unwrap();
-    assert!(told.contains("No space left on device"), "{told}");
-    while !is_refused(&sent.last().unwrap().1, "(53100)") {
-        sent.push(send(&node).await);
-        assert!(sent.len() < 10_000, "never refused");
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_result_is_still_written_if_its_lease_ended_while_the_tables_were_locked() {
+        let db = TestDatabase::with_manual_clock().await;
+        let clock = Arc::new(ManualClock::default());
+        let node = Node::start_with(&db.url, 1, clock.clone(), |_| {});
+        for _ in 0..2 {
+            node.accept(node.message("target")).await.unwrap();
+        }
+        let claimed = node.claim("target", 2).await;
+        let mut outsider = db.connect().await;
+        outsider.execute("BEGIN; LOCK TABLE deliveries").await.unwrap();
+        wait_until("writes are held back", || async { node.store.write_problem().is_some() }).await;
+        advance(&db, &clock, LEASE).await;
+        // After a shorter lock, the results would get less time.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        outsider.execute("COMMIT").await.unwrap();
+        // This also ends leases.
+        wait_until("the lock is gone", || async { node.store.due().await.is_ok() }).await;
+        let end = delivered(&node, &claimed[0]);
+        assert_eq!(node.store.settle(vec![end], deadline()).await.unwrap(), [true]);
+        wait_until("the other lease is ended", || async {
+            let want = FreeSlots::new(service("target"), 1, LEASE);
+            node.store.claim(vec![want], deadline()).await.is_ok_and(|claimed| !claimed.is_empty())
+        })
+        .await;
+        outsider.close().await.unwrap();
+        node.stop().await;
     }
-    let trouble = node.store.write_problem().expect("it is known at once");
-    assert!(trouble.contains("No space left on device"), "{trouble}");
-    assert!(diagnosed_problem(&db).await.contains("No space left on device"));
-    // No more messages are sent. The node must detect the recovery by itself, and not too early.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(node.store.write_problem().is_some(), "there is no room yet");
-    server.exec(&["rm", "/dev/shm/filler", "/dev/shm/rest"]).await.unwrap();
-    wait_until("it is found out", || async { node.store.write_problem().is_none() }).await;
-    wait_until_healthy(&node).await;
-    assert_results_match_rows(&db, &sent).await;
-    node.stop().await;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_standby_that_is_gone_is_named_and_holds_nobody_up() {
+        let server = Server::launch(Kind::Postgres).await.unwrap();
+        let db = TestDatabase { url: server.url() };
+        hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
+        let node = Node::start(&db.url, 1);
+        let mut sent = vec![send(&node).await];
+        server.sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'").await.unwrap();
+        server.sql("SELECT pg_reload_conf()").await.unwrap();
+        // The server's sessions notice the change one after the other.
+        wait_until("the standby is waited for", || async {
+            node.store.write_problem().is_some_and(|why| why.contains("\"gone\""))
+        })
+        .await;
+        sent.push(send(&node).await);
+        assert!(is_refused(&sent[1].1, "synchronous_standby_names"), "{:?}", sent[1].1);
+        assert!(diagnosed_problem(&db).await.contains("synchronous_standby_names"));
+        // A write that waits for the standby cannot be cancelled, so no more may follow it.
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'message-hub'";
+        assert!(db.query_i64(sessions).await <= 16, "sessions pile up");
+        server.sql("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
+        server.sql("SELECT pg_reload_conf()").await.unwrap();
+        wait_until_healthy(&node).await;
+        assert_results_match_rows(&db, &sent).await;
+        node.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_full_disk_is_named() {
+        let server = Server::launch(Kind::Postgres).await.unwrap();
+        server.exec(&["mkdir", "-m", "700", "/dev/shm/disk"]).await.unwrap();
+        server.sql("CREATE TABLESPACE small LOCATION '/dev/shm/disk'").await.unwrap();
+        server.sql("ALTER DATABASE message_hub SET default_tablespace = small").await.unwrap();
+        let db = TestDatabase { url: server.url() };
+        hub_storage::postgres::prepare(db.secret(), deadline()).await.unwrap();
+        let node = Node::start(&db.url, 1);
+        let mut sent = vec![send(&node).await];
+        let fill = "dd if=/dev/zero of=/dev/shm/filler bs=1M 2>&1; dd if=/dev/zero of=/dev/shm/rest bs=4k 2>&1 || true";
+        let told = server.exec(&["sh", "-c", fill]).await.unwrap();
+        assert!(told.contains("No space left on device"), "{told}");
+        while !is_refused(&sent.last().unwrap().1, "(53100)") {
+            sent.push(send(&node).await);
+            assert!(sent.len() < 10_000, "never refused");
+        }
+        let trouble = node.store.write_problem().expect("it is known at once");
+        assert!(trouble.contains("No space left on device"), "{trouble}");
+        assert!(diagnosed_problem(&db).await.contains("No space left on device"));
+        // No more messages are sent. The node must detect the recovery by itself, and not too early.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(node.store.write_problem().is_some(), "there is no room yet");
+        server.exec(&["rm", "/dev/shm/filler", "/dev/shm/rest"]).await.unwrap();
+        wait_until("it is found out", || async { node.store.write_problem().is_none() }).await;
+        wait_until_healthy(&node).await;
+        assert_results_match_rows(&db, &sent).await;
+        node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -31,25 +31,6 @@ async fn wait_for_republish(options: &Options, count: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_purged_queue_is_filled_again() {
-    let database = database().await;
-    let broker = virtual_host().await;
-    let settings = options(&broker);
-    let mut hub = Hub::start(1, &database, settings.clone());
-    hub.wait_until_connected().await;
-    let ids = hub.accept("target", 300).await;
-    wait_until("all are there", || async { depth(&settings, "target").await == Some(300) }).await;
-    let mut admin = Admin::connect(settings.clone()).await.unwrap();
-    assert_eq!(admin.purge(QueueKind::Work, &service("target")).await.unwrap(), Some(300), "purged");
-    admin.close().await;
-    wait_for_republish(&settings, 300).await;
-    assert!(hub.metric("republished_total") >= 300);
-    hub.deliver(50);
-    hub.assert_delivered_once(&ids).await;
-    hub.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_queue_is_made_again() {
     let database = database().await;
     let broker = virtual_host().await;
@@ -198,29 +179,52 @@ async fn a_restarted_and_a_wiped_broker_lose_nothing() {
     hub.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_broker_is_given_up_and_found_again() {
-    let database = database().await;
-    let server = Server::launch(Engine::RabbitMq).await.unwrap();
-    let mut hub = Hub::start(1, &database, options(&server.url()));
-    hub.wait_until_connected().await;
-    hub.deliver(20);
-    let mut ids = hub.accept("target", 50).await;
-    hub.assert_delivered_once(&ids).await;
-    server.pause().await.unwrap();
-    ids.extend(hub.accept("target", 200).await);
-    wait_until("the connection is given up", || async { hub.metric("connected") == 0 }).await;
-    ids.extend(hub.accept("target", 50).await);
-    hub.assert_delivered_once(&ids).await;
-    assert!(hub.metric("fallback_claims_total") >= 250, "the broker was not frozen");
+mod extended {
+    use super::*;
 
-    server.unpause().await.unwrap();
-    let window = options(&server.url()).window;
-    wait_until("there is room for a whole window again", || async {
-        hub.state.capacity(&service("target")) == window
-    })
-    .await;
-    hub.stop().await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_purged_queue_is_filled_again() {
+        let database = database().await;
+        let broker = virtual_host().await;
+        let settings = options(&broker);
+        let mut hub = Hub::start(1, &database, settings.clone());
+        hub.wait_until_connected().await;
+        let ids = hub.accept("target", 300).await;
+        wait_until("all are there", || async { depth(&settings, "target").await == Some(300) }).await;
+        let mut admin = Admin::connect(settings.clone()).await.unwrap();
+        assert_eq!(admin.purge(QueueKind::Work, &service("target")).await.unwrap(), Some(300), "purged");
+        admin.close().await;
+        wait_for_republish(&settings, 300).await;
+        assert!(hub.metric("republished_total") >= 300);
+        hub.deliver(50);
+        hub.assert_delivered_once(&ids).await;
+        hub.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_frozen_broker_is_given_up_and_found_again() {
+        let database = database().await;
+        let server = Server::launch(Engine::RabbitMq).await.unwrap();
+        let mut hub = Hub::start(1, &database, options(&server.url()));
+        hub.wait_until_connected().await;
+        hub.deliver(20);
+        let mut ids = hub.accept("target", 50).await;
+        hub.assert_delivered_once(&ids).await;
+        server.pause().await.unwrap();
+        ids.extend(hub.accept("target", 200).await);
+        wait_until("the connection is given up", || async { hub.metric("connected") == 0 }).await;
+        ids.extend(hub.accept("target", 50).await);
+        hub.assert_delivered_once(&ids).await;
+        assert!(hub.metric("fallback_claims_total") >= 250, "the broker was not frozen");
+
+        server.unpause().await.unwrap();
+        let window = options(&server.url()).window;
+        wait_until("there is room for a whole window again", || async {
+            hub.state.capacity(&service("target")) == window
+        })
+        .await;
+        hub.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,96 +21,100 @@ async fn wait_until_healthy(hub: &Hub) {
     wait_until("nothing is wrong any more", async || hub.state.status() == BrokerStatus::Healthy).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_limit_of_the_virtual_host_is_named_and_stops_no_delivery() {
-    let database = database().await;
-    let broker = broker().await;
-    let settings = options(broker.url());
-    let mut admin = Admin::connect(settings.clone()).await.unwrap();
-    admin.declare(&service("first")).await.unwrap();
-    broker.admin().limit("{\"max-queues\": 2}").await.unwrap();
-    let error = admin.declare(&service("second")).await.unwrap_err();
-    assert!(matches!(error, Error::Limit(_)) && !error.is_permanent(), "{error:?}");
-    admin.close().await;
+mod extended {
+    use super::*;
 
-    let mut hub = Hub::start(1, &database, settings.clone());
-    hub.wait_until_connected().await;
-    hub.deliver(20);
-    let mut ids = hub.accept("second", 5).await;
-    ids.extend(hub.accept("first", 5).await);
-    hub.assert_delivered_once(&ids).await;
-    wait_for_problem(&hub, "queue limit").await;
-    broker.admin().clear_limits().await.unwrap();
-    ids.extend(hub.accept("second", 5).await);
-    hub.assert_delivered_once(&ids).await;
-    wait_until_healthy(&hub).await;
-    hub.stop().await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_limit_of_the_virtual_host_is_named_and_stops_no_delivery() {
+        let database = database().await;
+        let broker = broker().await;
+        let settings = options(broker.url());
+        let mut admin = Admin::connect(settings.clone()).await.unwrap();
+        admin.declare(&service("first")).await.unwrap();
+        broker.admin().limit("{\"max-queues\": 2}").await.unwrap();
+        let error = admin.declare(&service("second")).await.unwrap_err();
+        assert!(matches!(error, Error::Limit(_)) && !error.is_permanent(), "{error:?}");
+        admin.close().await;
 
-    broker.admin().limit("{\"max-connections\": 0}").await.unwrap();
-    let error = Admin::connect(settings).await.err().unwrap();
-    assert!(matches!(error, Error::Limit(_)) && !error.is_permanent(), "{error:?}");
-}
+        let mut hub = Hub::start(1, &database, settings.clone());
+        hub.wait_until_connected().await;
+        hub.deliver(20);
+        let mut ids = hub.accept("second", 5).await;
+        ids.extend(hub.accept("first", 5).await);
+        hub.assert_delivered_once(&ids).await;
+        wait_for_problem(&hub, "queue limit").await;
+        broker.admin().clear_limits().await.unwrap();
+        ids.extend(hub.accept("second", 5).await);
+        hub.assert_delivered_once(&ids).await;
+        wait_until_healthy(&hub).await;
+        hub.stop().await;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_right_that_is_taken_away_is_named() {
-    let database = database().await;
-    let broker = broker().await;
-    // Users belong to the whole broker.
-    let poor = format!("poor_{}", broker.name());
-    broker.admin().add_user(&poor, "poor").await.unwrap();
-    let all = [".*"; 3];
-    broker.admin().permit(&poor, all).await.unwrap();
-    let login = format!("{poor}:poor@");
-    let mut hub =
-        Hub::start(1, &database, options(&broker.url().replace("message_hub:message_hub@", &login)));
-    hub.wait_until_connected().await;
-    hub.deliver(20);
-    let mut ids = hub.accept("target", 5).await;
-    hub.assert_delivered_once(&ids).await;
-    wait_until_healthy(&hub).await;
-    broker.admin().permit(&poor, [".*", "^$", ".*"]).await.unwrap();
-    // The broker checks the rights again on a new connection.
-    broker.admin().close_connections().await.unwrap();
-    ids.extend(hub.accept("target", 5).await);
-    wait_for_problem(&hub, "ACCESS_REFUSED").await;
-    broker.admin().permit(&poor, all).await.unwrap();
-    hub.assert_delivered_once(&ids).await;
-    wait_until_healthy(&hub).await;
-    hub.stop().await;
-}
+        broker.admin().limit("{\"max-connections\": 0}").await.unwrap();
+        let error = Admin::connect(settings).await.err().unwrap();
+        assert!(matches!(error, Error::Limit(_)) && !error.is_permanent(), "{error:?}");
+    }
 
-/// A queue whose leader is frozen behaves like one that has lost its majority: the broker reports that it exists and is
-/// empty, confirms nothing, and closes the connection of any consumer.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_that_does_not_answer_is_named_and_stops_no_delivery() {
-    let database = database().await;
-    let server = Server::launch(Engine::RabbitMq).await.unwrap();
-    let mut hub = Hub::start(1, &database, options(&server.url()));
-    hub.wait_until_connected().await;
-    let leader = async |does: &str| {
-        let call = format!("ok = sys:{does}('%2F_message-hub.silent')");
-        server.admin().eval(&call).await.unwrap();
-    };
-    let mut ids = hub.accept("silent", 5).await;
-    wait_until("its queue is there", async || hub.metric("confirmed_total") == 5).await;
-    leader("suspend").await;
-    hub.deliver(20);
-    ids.extend(hub.accept("target", 5).await);
-    hub.assert_delivered_once(&ids).await;
-    // More than can be in progress at a time.
-    ids.extend(hub.accept("silent", 1_200).await);
-    ids.extend(hub.accept("target", 100).await);
-    hub.assert_delivered_once(&ids).await;
-    wait_for_problem(&hub, "message-hub.silent does not answer").await;
-    ids.extend(hub.accept("target", 100).await);
-    hub.assert_delivered_once(&ids).await;
-    assert_eq!((hub.metric("connections_total"), hub.metric("republished_total")), (1, 0));
-    leader("resume").await;
-    ids.extend(hub.accept("silent", 5).await);
-    hub.assert_delivered_once(&ids).await;
-    wait_until_healthy(&hub).await;
-    assert_eq!(hub.metric("connections_total"), 1);
-    hub.stop().await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_right_that_is_taken_away_is_named() {
+        let database = database().await;
+        let broker = broker().await;
+        // Users belong to the whole broker.
+        let poor = format!("poor_{}", broker.name());
+        broker.admin().add_user(&poor, "poor").await.unwrap();
+        let all = [".*"; 3];
+        broker.admin().permit(&poor, all).await.unwrap();
+        let login = format!("{poor}:poor@");
+        let mut hub =
+            Hub::start(1, &database, options(&broker.url().replace("message_hub:message_hub@", &login)));
+        hub.wait_until_connected().await;
+        hub.deliver(20);
+        let mut ids = hub.accept("target", 5).await;
+        hub.assert_delivered_once(&ids).await;
+        wait_until_healthy(&hub).await;
+        broker.admin().permit(&poor, [".*", "^$", ".*"]).await.unwrap();
+        // The broker checks the rights again on a new connection.
+        broker.admin().close_connections().await.unwrap();
+        ids.extend(hub.accept("target", 5).await);
+        wait_for_problem(&hub, "ACCESS_REFUSED").await;
+        broker.admin().permit(&poor, all).await.unwrap();
+        hub.assert_delivered_once(&ids).await;
+        wait_until_healthy(&hub).await;
+        hub.stop().await;
+    }
+
+    /// A queue whose leader is frozen behaves like one that has lost its majority: the broker reports that it exists and is
+    /// empty, confirms nothing, and closes the connection of any consumer.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_queue_that_does_not_answer_is_named_and_stops_no_delivery() {
+        let database = database().await;
+        let server = Server::launch(Engine::RabbitMq).await.unwrap();
+        let mut hub = Hub::start(1, &database, options(&server.url()));
+        hub.wait_until_connected().await;
+        let leader = async |does: &str| {
+            let call = format!("ok = sys:{does}('%2F_message-hub.silent')");
+            server.admin().eval(&call).await.unwrap();
+        };
+        let mut ids = hub.accept("silent", 5).await;
+        wait_until("its queue is there", async || hub.metric("confirmed_total") == 5).await;
+        leader("suspend").await;
+        hub.deliver(20);
+        ids.extend(hub.accept("target", 5).await);
+        hub.assert_delivered_once(&ids).await;
+        // More than can be in progress at a time.
+        ids.extend(hub.accept("silent", 1_200).await);
+        ids.extend(hub.accept("target", 100).await);
+        hub.assert_delivered_once(&ids).await;
+        wait_for_problem(&hub, "message-hub.silent does not answer").await;
+        ids.extend(hub.accept("target", 100).await);
+        hub.assert_delivered_once(&ids).await;
+        assert_eq!((hub.metric("connections_total"), hub.metric("republished_total")), (1, 0));
+        leader("resume").await;
+        ids.extend(hub.accept("silent", 5).await);
+        hub.assert_delivered_once(&ids).await;
+        wait_until_healthy(&hub).await;
+        assert_eq!(hub.metric("connections_total"), 1);
+        hub.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
