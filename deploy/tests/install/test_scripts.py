@@ -17,8 +17,8 @@ from support import ROOT
 @pytest.fixture
 def checkout(tmp_path: Path) -> Checkout:
     """Without history, as from a ZIP file."""
-    scripts = [f".ci/{name}" for name in ("kind", "parts", "program", "released", "run", "setup", "test")]
-    checkout = Checkout(tmp_path, "Cargo.toml", *scripts)
+    scripts = [f".ci/{name}" for name in ("kind", "program", "released", "run", "setup", "test")]
+    checkout = Checkout(tmp_path, "Cargo.toml", ".ci/lib/parts.sh", *scripts)
     checkout.env["HUB_LONG"] = ""
     checkout.stand_in(
         "cargo", """if [ "$1" = metadata ]; then echo '{"target_directory":"'$PWD'/target"}'; fi"""
