@@ -1,96 +1,83 @@
-"""The snippets of the README and of the first guides, in a folder that has only what they ask for."""
+"""The README and the five first pages, pasted in order, by a user who has only a built clone."""
 
+import os
 import re
+import shutil
 
 import pytest
 
-from support import PACKAGES, PROJECT, ROOT, USER_ENV, Process, run
+from support import PROJECT, ROOT, USER_ENV, Process
 
 PRELUDE = """
 trap 'kill -- -$$' ERR
 await() { until "$@"; do sleep 0.1; done; }
 dev() {
-    "$@" --port 0 --no-demo --data "$(mktemp -d -p .)" >dev.log &
+    if [ -n "${DEV_URL-}" ]; then return; fi
+    target/debug/message-hub dev --port 0 --no-demo --data "$(mktemp -d -p .)" >dev.log &
+    disown
     await grep -qs Ctrl-C dev.log
-    eval "$(grep 'export MESSAGE_HUB_' dev.log)"
-    rm dev.log
+    DEV_URL=$(grep -oP 'MESSAGE_HUB_URL=\\K[^,]+' dev.log)
 }
 """
-# What a reader does by hand, and free ports for the nodes.
+# The first terminal, and free ports for the nodes. .ci/run has built the program, and runs the tests.
 FILLED_IN = [
-    # .ci/run has built the program, and runs the tests.
-    (r"^cargo run -- dev\b", "dev target/debug/message-hub dev"),
+    (r"^cargo run -- dev\b", "dev"),
     (r"^cargo test .*", ""),
-    (r"^((npx )?message-hub\S* dev\b.*)", r"dev \1"),
-    (r"^export MESSAGE_HUB_TOKEN=….*", ""),
-    (r"^(.*)# keeps running.*", r"\1 &"),
-    (r"http://127.0.0.1:8200", "${MESSAGE_HUB_URL%%,*}"),
+    (r"http://127.0.0.1:8200", "$DEV_URL"),
 ]
 
 
-def to_script(text, folder):
-    """Saves each file of a page. The script runs its commands, and waits for each output that it shows."""
+def to_script(text):
+    """Saves the files of the text and runs its commands. Waits for each output that it shows."""
     script = PRELUDE
     for language, block in re.findall(r"^```(\w*)\n(.*?)^```", text, re.M | re.S):
         if language in ("python", "ts"):
-            (folder / block.split()[1]).write_text(block)
+            script += f"cat >{block.split()[1]} <<'END'\n{block}END\n"
         elif language == "text":
             for line in block.splitlines():
                 pattern = ".*".join(map(re.escape, line.split("…"))).replace("'", r"\x27")
-                script += f"await grep -qP '{pattern}' output\n"
+                script += f"await grep -qP '{pattern}' \"$OUTPUT\"\n"
         elif language == "sh":
             for pattern, replacement in FILLED_IN:
                 block = re.sub(pattern, replacement, block, flags=re.M)
             script += block
         else:
-            assert language == "mermaid"
+            assert language == "sql"
 
     # The last line bypasses tee, which may copy it only after the shell has exited.
-    return f"exec > >(tee output)\n{script}\necho all done >&2"
+    return f'exec > >(tee "$OUTPUT")\n{script}\necho all done >&2'
 
 
-def follow(text, folder):
+def follow(text, home):
     """Does what the text says, and fails unless each output that it shows appears."""
-    script = to_script(text, folder)
+    clone = home / "clone"
+    for sdk in ("clients/python", "clients/typescript"):
+        shutil.copytree(ROOT / sdk, clone / sdk, ignore=shutil.ignore_patterns("node_modules", "dist"))
+    (clone / "target/debug").mkdir(parents=True)
+    (clone / "target/debug/message-hub").symlink_to(PROJECT / "site/bin/message-hub")
+
+    script = to_script(text)
     assert "await grep -qP" in script
-    with Process(["bash", "-ec", script], folder, USER_ENV | {"PYTHONUNBUFFERED": "1"}) as reader:
+
+    env = {name: value for name, value in USER_ENV.items() if not name.startswith("MESSAGE_HUB_")}
+    env |= {"PYTHONUNBUFFERED": "1", "OUTPUT": os.fspath(home / "output")}
+    env |= {"XDG_CONFIG_HOME": os.fspath(home / "config")}
+    with Process(["bash", "-ec", script], clone, env) as reader:
         reader.expect("all done", timeout=540)
+        assert "Traceback" not in reader.output()
 
 
-def section(page, heading):
-    text = (ROOT / f"docs/{page}.md").read_text()
-    return re.search(rf"^## {heading}\n(.*?)^## ", text, re.M | re.S)[1]
+def page(name, *, without=()):
+    """A page of the manual, without the sections that have these headings."""
+    sections = re.split(r"^(?=## )", (ROOT / f"docs/{name}.md").read_text(), flags=re.M)
+    return "".join(one for one in sections if one.splitlines()[0].removeprefix("## ") not in without)
 
 
-# What the reader of a page has: a built clone, or the packages.
-FILES = {
-    "README.md": {"clients": ROOT / "clients", "target/debug": PROJECT / "site/bin"},
-    "docs/start.md": {"packages": PACKAGES},
-}
+@pytest.mark.parametrize(("language", "other"), [("Python", "TypeScript"), ("TypeScript", "Python")])
+def test_the_readme_and_the_guides_build_a_first_application(language, other, tmp_path):
+    # The receiver for curl has a fixed port, so only one of the two tests starts it.
+    skipped = [other, f"Example in {other}", "Stop everything", *(["curl"] if other == "Python" else [])]
+    pages = [page(name, without=skipped) for name in ("start", language.lower(), "topics", "outbox", "sagas")]
+    stop = page("start").partition("## Stop everything")[2]
 
-
-@pytest.mark.parametrize("page", FILES)
-def test_every_snippet_runs_and_prints_what_the_page_shows(page, tmp_path):
-    for name, source in FILES[page].items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).symlink_to(source)
-
-    follow((ROOT / page).read_text(), tmp_path)
-
-
-@pytest.mark.parametrize("language", ["Python", "TypeScript"])
-def test_the_guides_build_a_first_application(language, tmp_path):
-    (tmp_path / "packages").symlink_to(PACKAGES)
-    examples = [section(page, f"Example in {language}") for page in ("topics", "outbox", "sagas")]
-
-    follow("".join([section("start", language), *examples]), tmp_path)
-
-
-@pytest.mark.parametrize(
-    ("page", "command"),
-    [("python", ["pytest", "manual_test.py"]), ("typescript", ["node", "--test", "manual.test.mjs"])],
-)
-def test_the_test_in_the_manual_passes(page, command):
-    text = (ROOT / f"docs/{page}.md").read_text()
-    (PROJECT / command[-1]).write_text(re.search(r"## Test\n.*?```\w+\n(.*?)```", text, re.S)[1])
-    assert re.search("1 passed|pass 1", run(*command, cwd=PROJECT))
+    follow("".join([(ROOT / "README.md").read_text(), *pages, stop]), tmp_path)

@@ -25,6 +25,10 @@ def test_the_archives_hold_the_program(tmp_path):
         assert run(tmp_path / "usr/bin/message-hub", "--version") == f"message-hub {VERSION}"
 
 
+def test_npx_runs_the_program():
+    assert run("npx", "message-hub-server", "--version", cwd=PROJECT) == f"message-hub {VERSION}"
+
+
 def test_the_python_sdk_installs_from_a_git_url(server, tmp_path):
     # A repository of its own, because the checkout may have changes that are not committed.
     repository = tmp_path / "repository"

@@ -29,10 +29,12 @@ ELSEWHERE = {
     "outbox",
     "performance",
     "proxy",
+    "python",
     "releasing",
     "start",
     "stores",
     "tracing",
+    "typescript",
 }
 MANUAL = [*ROOT.glob("docs/*.md"), *ROOT.glob("docs/reference/*.md")]
 PAGES = sorted({path.stem for path in MANUAL if "```sh" in path.read_text()} - ELSEWHERE)
@@ -92,7 +94,9 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
     log = folder / "dev.log"
     with log.open("w") as out:
         flags = ["--data", "data", "--rate", "5", "--raft-profile", "wan"]
-        dev = subprocess.Popen([program, "dev", *flags], stdout=out, stderr=out, cwd=folder)
+        # With a home of its own, so that the clients of other tests do not find it.
+        home = {"HOME": str(folder)}
+        dev = subprocess.Popen([program, "dev", *flags], stdout=out, stderr=out, cwd=folder, env=home)
         try:
             await_true("`dev` says what to try", lambda: "Ctrl-C" in log.read_text() or bool(dev.poll()))
             said = re.search(r"MESSAGE_HUB_TOKEN=(\S+)", log.read_text())
