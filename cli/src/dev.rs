@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 
 use super::args::read_ca_file;
 use super::context_file::{Contexts, config_folder};
-use super::dev_discovery::{DevHub, Registration};
-use super::dev_screen::Welcome;
+use super::dev_discovery::{DevHub, DiscoveryFiles};
+use super::dev_screen::StartupSummary;
 use super::dev_settings::{Variables, for_nodes, ignored, warn_ignored};
 use super::{Failure, arg_parsers, dev_screen, output};
 
@@ -107,8 +107,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
 
     // The SDKs' test servers run `dev` without HOME, so that no other client finds them.
-    let registration =
-        config_folder().and_then(|folder| warn_if_not_discoverable(Registration::begin(folder)));
+    let discovery =
+        config_folder().and_then(|folder| warn_if_not_discoverable(DiscoveryFiles::begin(folder)));
 
     output::note(&format!("starting {}…", pluralize(options.nodes, "node")));
     // When this is dropped, the nodes end and the folder is removed.
@@ -120,10 +120,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let view = client.send(Call::get("/api/v1/cluster")).await?.json::<ClusterView>()?;
 
     let hub = connection_details(&cluster)?;
-    let registration = registration.filter(|one| warn_if_not_discoverable(one.publish(&hub)).is_some());
-    let is_discoverable = registration.is_some() && !warn_if_context_is_current();
-    let welcome = Welcome { hub: &hub, has_demo: !args.no_demo, is_discoverable, took: began.elapsed() };
-    dev_screen::print_welcome(&cluster, &view, &welcome)?;
+    let discovery = discovery.filter(|one| warn_if_not_discoverable(one.publish(&hub)).is_some());
+    let is_discoverable = discovery.is_some() && !warn_if_context_is_current();
+    let summary =
+        StartupSummary { hub: &hub, has_demo: !args.no_demo, is_discoverable, took: began.elapsed() };
+    dev_screen::print_welcome(&cluster, &view, &summary)?;
 
     let demo = if args.no_demo {
         Demo::park(&cluster).await.map_err(Failure::failed)?;

@@ -23,9 +23,9 @@ const PIPE: &str = "dev.pipe";
 const FILE: &str = "dev.json";
 
 /// Why this command does not call a `dev`. It is told only if the command fails.
-static MISS: OnceLock<Miss> = OnceLock::new();
+static UNUSED_REASON: OnceLock<UnusedReason> = OnceLock::new();
 
-enum Miss {
+enum UnusedReason {
     NotRunning,
     StaleFile(PathBuf),
     /// The user has configured this, such as "a context".
@@ -48,12 +48,12 @@ impl DevHub {
 }
 
 /// Makes this process the `dev` that clients find, until it is dropped.
-pub(crate) struct Registration {
+pub(crate) struct DiscoveryFiles {
     folder: PathBuf,
     _pipe: File,
 }
 
-impl Registration {
+impl DiscoveryFiles {
     /// Tells clients that a `dev` is starting. Fails if another one runs, whose clients must not move to this one.
     pub(crate) fn begin(folder: PathBuf) -> io::Result<Self> {
         if is_running(&folder) {
@@ -71,7 +71,7 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for DiscoveryFiles {
     fn drop(&mut self) {
         if let Err(error) = remove_files(&self.folder) {
             output::note(&format!("warning: cannot remove {}: {error}", self.folder.join(FILE).display()));
@@ -98,23 +98,23 @@ pub(crate) fn token_for(node: &Url) -> io::Result<Option<SecretString>> {
 
 /// Records that the command does not look for a `dev`, because the user has configured `setting`.
 pub(crate) fn turn_off(setting: &'static str) {
-    MISS.get_or_init(|| Miss::TurnedOff(setting));
+    UNUSED_REASON.get_or_init(|| UnusedReason::TurnedOff(setting));
 }
 
 /// For a command that has failed for want of a hub or a token, after it has ignored a stale file.
 pub(crate) fn stale_file_remedy() -> Option<String> {
-    let Miss::StaleFile(path) = MISS.get()? else { return None };
+    let UnusedReason::StaleFile(path) = UNUSED_REASON.get()? else { return None };
     Some(format!("start `message-hub dev` again: it has ended, so {} was ignored", path.display()))
 }
 
 /// Whether the command has called the default address because nothing is configured, and no `dev` runs.
 pub(crate) fn found_nothing() -> bool {
-    matches!(MISS.get(), Some(Miss::NotRunning))
+    matches!(UNUSED_REASON.get(), Some(UnusedReason::NotRunning))
 }
 
 /// For a command that has failed for want of a hub or a token, although a `dev` runs.
 pub(crate) fn unused_dev_note() -> Option<String> {
-    let Miss::TurnedOff(setting) = MISS.get()? else { return None };
+    let UnusedReason::TurnedOff(setting) = UNUSED_REASON.get()? else { return None };
     is_running(&config_folder()?).then(|| {
         format!("`message-hub dev` is running, but commands do not look for it when they have {setting}")
     })
@@ -126,7 +126,9 @@ fn find_for_user() -> io::Result<Option<DevHub>> {
 
     if hub.is_none() {
         let path = folder.join(FILE);
-        MISS.get_or_init(|| if path.exists() { Miss::StaleFile(path) } else { Miss::NotRunning });
+        UNUSED_REASON.get_or_init(|| {
+            if path.exists() { UnusedReason::StaleFile(path) } else { UnusedReason::NotRunning }
+        });
     }
     Ok(hub)
 }
@@ -192,10 +194,10 @@ mod tests {
         DevHub { urls: vec![NODE.to_owned()], token: "secret".to_owned() }
     }
 
-    fn running_dev(folder: &Path) -> Registration {
-        let registration = Registration::begin(folder.to_owned()).unwrap();
-        registration.publish(&hub()).unwrap();
-        registration
+    fn running_dev(folder: &Path) -> DiscoveryFiles {
+        let files = DiscoveryFiles::begin(folder.to_owned()).unwrap();
+        files.publish(&hub()).unwrap();
+        files
     }
 
     fn token(folder: &Path, node: &str) -> io::Result<Option<String>> {
@@ -235,7 +237,7 @@ mod tests {
         fs::write(folder.path().join(FILE), serde_json::to_vec(&hub()).unwrap()).unwrap();
         assert_eq!(token(folder.path(), NODE).unwrap(), None);
 
-        let _next = Registration::begin(folder.path().to_owned()).unwrap();
+        let _next = DiscoveryFiles::begin(folder.path().to_owned()).unwrap();
         let error = token(folder.path(), NODE).unwrap_err();
         assert_eq!(error.to_string(), "`message-hub dev` is still starting");
     }
@@ -245,7 +247,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let _first = running_dev(folder.path());
 
-        assert!(Registration::begin(folder.path().to_owned()).is_err());
+        assert!(DiscoveryFiles::begin(folder.path().to_owned()).is_err());
         assert_eq!(token(folder.path(), NODE).unwrap().as_deref(), Some("secret"));
     }
 }

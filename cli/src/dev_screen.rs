@@ -18,7 +18,7 @@ use crate::dev_discovery::DevHub;
 pub(super) const SENDER: &str = "operator";
 
 /// How the start went.
-pub(super) struct Welcome<'a> {
+pub(super) struct StartupSummary<'a> {
     pub(super) hub: &'a DevHub,
     pub(super) has_demo: bool,
     /// Whether clients find the cluster without variables.
@@ -30,7 +30,7 @@ pub(super) struct Welcome<'a> {
 pub(super) fn print_welcome(
     cluster: &DevCluster,
     view: &ClusterView,
-    welcome: &Welcome,
+    summary: &StartupSummary,
 ) -> Result<(), Failure> {
     let count = cluster.nodes().len();
     let are = if count == 1 { "is" } else { "are" };
@@ -38,7 +38,7 @@ pub(super) fn print_welcome(
     let head = format!(
         "{} {are} up after {:.1} s. Data and logs: {} ({fate})\n",
         pluralize(count, "node"),
-        welcome.took.as_secs_f64(),
+        summary.took.as_secs_f64(),
         cluster.path().display()
     );
     output::print(head.as_bytes())?;
@@ -48,7 +48,7 @@ pub(super) fn print_welcome(
         &rows,
         &serde_json::Value::Null,
     )?;
-    output::print(example_commands(cluster, welcome)?.as_bytes())
+    output::print(example_commands(cluster, summary)?.as_bytes())
 }
 
 fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<String>> {
@@ -65,8 +65,8 @@ fn row(cluster: &DevCluster, view: &ClusterView, position: usize) -> Option<Vec<
     ])
 }
 
-fn example_commands(cluster: &DevCluster, welcome: &Welcome) -> Result<String, Failure> {
-    let DevHub { urls, token } = welcome.hub;
+fn example_commands(cluster: &DevCluster, summary: &StartupSummary) -> Result<String, Failure> {
+    let DevHub { urls, token } = summary.hub;
     let token = Some(token).filter(|token| !token.is_empty());
     let (Some(first), Some(last)) = (urls.first(), urls.last()) else {
         return Err(Failure::Reported(Exit::Failed));
@@ -80,7 +80,7 @@ fn example_commands(cluster: &DevCluster, welcome: &Welcome) -> Result<String, F
     let program = cluster.nodes().first().map(|node| node.program().display().to_string());
     let program = hub_types::shell::quote(&program.unwrap_or_default());
     let mut commands = format!("  {program} cluster status");
-    if welcome.has_demo {
+    if summary.has_demo {
         commands += &format!("\n  {program} topics get {TOPIC}   # a topic with two subscribers");
     }
 
@@ -97,7 +97,7 @@ fn example_commands(cluster: &DevCluster, welcome: &Welcome) -> Result<String, F
     put(send);
     put(&format!(
         "  curl -sS '{last}/api/v1/messages{}' \\",
-        if welcome.has_demo { "" } else { "?allow_unregistered=true" }
+        if summary.has_demo { "" } else { "?allow_unregistered=true" }
     ));
     if let Some(token) = token {
         put(&format!("    -H 'Authorization: Bearer {token}' \\"));
@@ -107,7 +107,7 @@ fn example_commands(cluster: &DevCluster, welcome: &Welcome) -> Result<String, F
         "    -d '{{\"sender_service\":\"{SENDER}\",\"target_service\":\"demo\",\"message_type\":\"greeting\",\"content\":{{\"text\":\"hello\"}}}}'"
     ));
 
-    if welcome.is_discoverable {
+    if summary.is_discoverable {
         put("\nThe command line and the SDKs find this cluster by themselves. In another terminal:");
         put(&commands);
         put("\nOther users and other programs need:");
