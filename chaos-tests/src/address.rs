@@ -15,3 +15,9 @@ pub fn loopback(last: u8) -> Ipv4Addr {
 pub fn node(number: u8) -> Ipv4Addr {
     loopback(10 + number)
 }
+
+/// The address of all banks; each has its own port.
+#[must_use]
+pub fn banks() -> Ipv4Addr {
+    loopback(100)
+}

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -14,7 +15,7 @@ use tokio::process::{Child, Command};
 
 use crate::client::Client;
 use crate::node::START_TIMEOUT;
-use crate::{address, program};
+use crate::program;
 
 /// The one account of each bank.
 pub const ACCOUNT: &str = "all";
@@ -50,6 +51,7 @@ impl Bank {
     /// It does not start.
     pub async fn open(
         number: usize,
+        host: Ipv4Addr,
         folder: &Path,
         database: Option<&str>,
         hub: &[String],
@@ -62,7 +64,7 @@ impl Bank {
         let file = folder.join("bank.db").into_os_string().into_string();
         let file = file.ok().context("a folder whose name is text")?;
         let database = database.map_or(file, str::to_owned);
-        let address = format!("{}:0", address::loopback(u8::try_from(100 + number)?));
+        let address = format!("{host}:0");
         let hub = hub.join(",");
         let token = client.token().to_owned();
         let mut bank = Self { name, folder, database, hub, token, initial_balance, address, child: None };

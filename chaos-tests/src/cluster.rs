@@ -1,4 +1,4 @@
-//! A cluster of real processes.
+//! A cluster of real nodes: local processes, or containers.
 
 use std::time::Duration;
 
@@ -91,11 +91,26 @@ pub struct Member {
     pub rest_url: String,
 }
 
+/// A node as its clients see it.
+pub trait RestEndpoint {
+    /// Its base URL, without a slash at the end.
+    ///
+    /// # Errors
+    /// It has never listened.
+    fn rest_url(&self) -> anyhow::Result<String>;
+}
+
+impl RestEndpoint for Node {
+    fn rest_url(&self) -> anyhow::Result<String> {
+        Ok(self.url()?.trim_end_matches('/').to_owned())
+    }
+}
+
 /// Nodes that form a cluster, and a client with all rights.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct Cluster<N = Node> {
     /// The nodes, by number.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<N>,
     /// A client that acts as the service `sender`.
     pub client: Client,
 }
@@ -146,12 +161,110 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Kills a node and waits until it is dead.
+    ///
+    /// # Errors
+    /// The node was not running.
+    pub async fn kill(&mut self, node: usize) -> anyhow::Result<()> {
+        self.nodes.get_mut(node).context("no such node")?.kill().await
+    }
+
+    /// Kills the node that leads `control`, and waits until another one leads in a later term. Returns the index of the
+    /// killed node.
+    ///
+    /// # Errors
+    /// The node did not die, or no other node leads in time.
+    pub async fn kill_control_leader(&mut self) -> anyhow::Result<usize> {
+        let leader = self.control_leader().await?;
+        let before = self.view(leader).await?;
+        let is_leader = before.groups.control.leader == Some(before.node_id);
+        anyhow::ensure!(is_leader, "node {leader} does not lead any more: {before:?}");
+        self.kill(leader).await?;
+        self.wait_for_next_leader(leader, &before).await?;
+        Ok(leader)
+    }
+
+    /// Makes the leader of `control` die when it visits a failpoint for the `visit`th time. Returns the index of the dead node.
+    ///
+    /// # Errors
+    /// The node did not die there in time.
+    pub async fn kill_control_leader_at(&mut self, point: &str, visit: u32) -> anyhow::Result<usize> {
+        // Only this node dies at this point, once it leads again. The others must survive to continue.
+        let leader = self.control_leader().await?;
+        self.nodes.get_mut(leader).context("the leader")?.set_env("HUB_DIE_AT", &format!("{point}={visit}"));
+        self.kill(leader).await?;
+        self.restart(leader).await?;
+        // It may be elected at once, and die before the cluster is complete.
+        wait::until(&format!("it leads and dies at {point}"), READY_TIMEOUT, async || {
+            if !self.nodes.get_mut(leader).context("the leader")?.is_running()? {
+                return Ok(Some(()));
+            }
+            self.request_control_transfer(leader).await?;
+            Ok(None)
+        })
+        .await?;
+        let dying = self.nodes.get_mut(leader).context("the leader")?;
+        dying.wait_killed().await.with_context(|| format!("nobody died at {point}"))?;
+        dying.set_env("HUB_DIE_AT", "");
+        Ok(leader)
+    }
+
+    /// Starts a node again at its previous address, and waits until it listens.
+    ///
+    /// # Errors
+    /// The node ended instead.
+    pub async fn restart(&mut self, node: usize) -> anyhow::Result<()> {
+        self.nodes.get_mut(node).context("no such node")?.start(&[]).await
+    }
+
+    /// Kills all nodes at the same moment.
+    ///
+    /// # Errors
+    /// A node was not running.
+    pub async fn kill_all(&mut self) -> anyhow::Result<()> {
+        for node in &self.nodes {
+            node.signal(rustix::process::Signal::KILL)?;
+        }
+        for node in &mut self.nodes {
+            node.wait_killed().await?;
+        }
+        Ok(())
+    }
+
+    /// Starts all nodes again, and waits until the cluster is complete.
+    ///
+    /// # Errors
+    /// This takes too long.
+    pub async fn restart_all(&mut self) -> anyhow::Result<()> {
+        // A node may not listen before the others do: launch all of them first, then wait.
+        for node in &mut self.nodes {
+            node.launch(&[])?;
+        }
+        for node in &mut self.nodes {
+            node.wait_until_listening().await?;
+        }
+        self.ready().await
+    }
+
+    /// A service with one instance. Its timeouts are short, so that the messages of a lost claim are soon tried again.
+    pub fn registration(name: &str, url: &str) -> Value {
+        json!({
+            "name": name,
+            "instances": [{ "url": url }],
+            "delivery": { "mode": "push", "timeout_ms": 2000, "max_concurrency": 64 },
+            "retry": { "base_ms": 1_000, "cap_ms": 2_000, "max_retries": 100 },
+            "health_check": { "kind": "none" },
+        })
+    }
+}
+
+impl<N: RestEndpoint> Cluster<N> {
     /// Base URLs of all nodes.
     ///
     /// # Errors
     /// A node has never listened.
     pub fn urls(&self) -> anyhow::Result<Vec<String>> {
-        self.nodes.iter().map(|node| Ok(node.url()?.trim_end_matches('/').to_owned())).collect()
+        self.nodes.iter().map(N::rest_url).collect()
     }
 
     /// The cluster as seen by this node.
@@ -159,7 +272,7 @@ impl Cluster {
     /// # Errors
     /// The node does not answer.
     pub async fn view(&self, node: usize) -> anyhow::Result<ClusterView> {
-        let url = self.nodes.get(node).context("no such node")?.url()?.trim_end_matches('/');
+        let url = self.nodes.get(node).context("no such node")?.rest_url()?;
         let response = self.client.get(&format!("{url}/api/v1/cluster")).await?.success()?;
         Ok(serde_json::from_value(response.body)?)
     }
@@ -251,94 +364,18 @@ impl Cluster {
         .await
     }
 
-    /// Kills a node and waits until it is dead.
+    /// Waits until another node leads `control` in a later term. `before` is the view of the former `leader`.
     ///
     /// # Errors
-    /// The node was not running.
-    pub async fn kill(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes.get_mut(node).context("no such node")?.kill().await
-    }
-
-    /// Kills the node that leads `control`, and waits until another one leads in a later term. Returns the index of the
-    /// killed node.
-    ///
-    /// # Errors
-    /// The node did not die, or no other node leads in time.
-    pub async fn kill_control_leader(&mut self) -> anyhow::Result<usize> {
-        let leader = self.control_leader().await?;
-        let before = self.view(leader).await?;
-        let is_leader = before.groups.control.leader == Some(before.node_id);
-        anyhow::ensure!(is_leader, "node {leader} does not lead any more: {before:?}");
-        self.kill(leader).await?;
+    /// No other node leads in time.
+    pub async fn wait_for_next_leader(&self, leader: usize, before: &ClusterView) -> anyhow::Result<()> {
         let other = (leader + 1) % self.nodes.len();
         wait::until("another node leads", READY_TIMEOUT, async || {
             let now = self.view(other).await?.groups.control;
             let followed = now.leader.is_some_and(|id| id != before.node_id);
-            Ok((followed && now.term > before.groups.control.term).then_some(leader))
+            Ok((followed && now.term > before.groups.control.term).then_some(()))
         })
         .await
-    }
-
-    /// Makes the leader of `control` die when it visits a failpoint for the `visit`th time. Returns the index of the dead node.
-    ///
-    /// # Errors
-    /// The node did not die there in time.
-    pub async fn kill_control_leader_at(&mut self, point: &str, visit: u32) -> anyhow::Result<usize> {
-        // Only this node dies at this point, once it leads again. The others must survive to continue.
-        let leader = self.control_leader().await?;
-        self.nodes.get_mut(leader).context("the leader")?.set_env("HUB_DIE_AT", &format!("{point}={visit}"));
-        self.kill(leader).await?;
-        self.restart(leader).await?;
-        // It may be elected at once, and die before the cluster is complete.
-        wait::until(&format!("it leads and dies at {point}"), READY_TIMEOUT, async || {
-            if !self.nodes.get_mut(leader).context("the leader")?.is_running()? {
-                return Ok(Some(()));
-            }
-            self.request_control_transfer(leader).await?;
-            Ok(None)
-        })
-        .await?;
-        let dying = self.nodes.get_mut(leader).context("the leader")?;
-        dying.wait_killed().await.with_context(|| format!("nobody died at {point}"))?;
-        dying.set_env("HUB_DIE_AT", "");
-        Ok(leader)
-    }
-
-    /// Starts a node again at its previous address, and waits until it listens.
-    ///
-    /// # Errors
-    /// The node ended instead.
-    pub async fn restart(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes.get_mut(node).context("no such node")?.start(&[]).await
-    }
-
-    /// Kills all nodes at the same moment.
-    ///
-    /// # Errors
-    /// A node was not running.
-    pub async fn kill_all(&mut self) -> anyhow::Result<()> {
-        for node in &self.nodes {
-            node.signal(rustix::process::Signal::KILL)?;
-        }
-        for node in &mut self.nodes {
-            node.wait_killed().await?;
-        }
-        Ok(())
-    }
-
-    /// Starts all nodes again, and waits until the cluster is complete.
-    ///
-    /// # Errors
-    /// This takes too long.
-    pub async fn restart_all(&mut self) -> anyhow::Result<()> {
-        // A node may not listen before the others do: launch all of them first, then wait.
-        for node in &mut self.nodes {
-            node.launch(&[])?;
-        }
-        for node in &mut self.nodes {
-            node.wait_until_listening().await?;
-        }
-        self.ready().await
     }
 
     /// Registers a service as in [`Cluster::registration`].
@@ -347,19 +384,8 @@ impl Cluster {
     /// The registration is refused.
     pub async fn register(&self, name: &str, url: &str) -> anyhow::Result<()> {
         let first = self.urls()?.into_iter().next().context("a cluster has nodes")?;
-        let body = Self::registration(name, url);
+        let body = Cluster::registration(name, url);
         self.client.post(&format!("{first}/api/v1/services/register"), &body).await?.success()?;
         Ok(())
-    }
-
-    /// A service with one instance. Its timeouts are short, so that the messages of a lost claim are soon tried again.
-    pub fn registration(name: &str, url: &str) -> Value {
-        json!({
-            "name": name,
-            "instances": [{ "url": url }],
-            "delivery": { "mode": "push", "timeout_ms": 2000, "max_concurrency": 64 },
-            "retry": { "base_ms": 1_000, "cap_ms": 2_000, "max_retries": 100 },
-            "health_check": { "kind": "none" },
-        })
     }
 }

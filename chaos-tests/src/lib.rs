@@ -1,4 +1,4 @@
-//! Breaks real clusters: real `message-hub` processes, on disks that lose power, fill up and fail, next to servers that stop,
+//! Breaks real clusters: real `message-hub` processes and containers, on disks that lose power, fill up and fail, next to servers that stop,
 //! freeze and lose their data.
 //!
 //! The tests are in `tests/`; this crate contains their building blocks.
@@ -9,6 +9,7 @@ pub mod bank;
 pub mod checker;
 pub mod client;
 pub mod cluster;
+pub mod containers;
 pub mod doctor;
 pub mod history;
 pub mod ledger;

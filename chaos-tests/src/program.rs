@@ -25,12 +25,28 @@ pub fn message_hub() -> anyhow::Result<PathBuf> {
 /// The script fails.
 pub fn released() -> anyhow::Result<PathBuf> {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    find(&FOUND, || {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/released");
-        let output = Command::new("bash").arg(script).output()?;
-        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim_end()))
-    })
+    find(&FOUND, || stdout_of(&mut ci_script("released")).map(PathBuf::from))
+}
+
+/// The project's image with the binary in it: `HUB_TEST_IMAGE`, or otherwise one that `.ci/image` builds now.
+///
+/// # Errors
+/// The script fails.
+pub fn image() -> anyhow::Result<String> {
+    std::env::var("HUB_TEST_IMAGE")
+        .or_else(|_| stdout_of(ci_script("image").env("MESSAGE_HUB_BIN", message_hub()?)))
+}
+
+fn ci_script(name: &str) -> Command {
+    let mut command = Command::new("bash");
+    command.arg(format!("{}/../.ci/{name}", env!("CARGO_MANIFEST_DIR")));
+    command
+}
+
+fn stdout_of(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.output()?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
 /// The path of the example participant, built with the tests or now.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -103,19 +103,27 @@ impl Receiver {
     /// # Errors
     /// There is no free port.
     pub async fn start(delay: Duration) -> anyhow::Result<Self> {
-        Self::start_with(delay, true).await
+        Self::start_at(address::loopback(HOST), delay).await
     }
 
-    /// The same, but every call needs its own connection.
+    /// The same at another address of this machine.
+    ///
+    /// # Errors
+    /// There is no free port.
+    pub async fn start_at(host: Ipv4Addr, delay: Duration) -> anyhow::Result<Self> {
+        Self::start_with(host, delay, true).await
+    }
+
+    /// Like [`Self::start`], but every call needs its own connection.
     ///
     /// # Errors
     /// There is no free port.
     pub async fn without_keep_alive(delay: Duration) -> anyhow::Result<Self> {
-        Self::start_with(delay, false).await
+        Self::start_with(address::loopback(HOST), delay, false).await
     }
 
-    async fn start_with(delay: Duration, keep_alive: bool) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind((address::loopback(HOST), 0)).await?;
+    async fn start_with(host: Ipv4Addr, delay: Duration, keep_alive: bool) -> anyhow::Result<Self> {
+        let listener = TcpListener::bind((host, 0)).await?;
         let address = listener.local_addr()?;
         let delay = AtomicU64::new(delay.as_millis() as u64);
         let behavior = watch::Sender::new(Behavior::Healthy);

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, RestEndpoint};
 use crate::ledger::{Expectation, Ledger, LedgerReport};
 use crate::load::Load;
 use crate::receiver::Receiver;
@@ -68,7 +68,7 @@ pub async fn delivered(ledger: &Ledger, receiver: &Receiver) -> anyhow::Result<L
 
 /// Waits until each message whose cancellation has an unknown outcome has arrived, or is cancelled.
 pub async fn arrived_or_cancelled(
-    cluster: &Cluster,
+    cluster: &Cluster<impl RestEndpoint>,
     ledger: &Ledger,
     receiver: &Receiver,
 ) -> anyhow::Result<()> {
@@ -85,7 +85,7 @@ pub async fn arrived_or_cancelled(
 
 /// The status of every promised message: `None` for one that no longer exists.
 pub async fn statuses(
-    cluster: &Cluster,
+    cluster: &Cluster<impl RestEndpoint>,
     ledger: &Ledger,
 ) -> anyhow::Result<BTreeMap<String, (Expectation, Option<String>)>> {
     let urls = cluster.urls()?;
@@ -123,7 +123,7 @@ pub fn lost(statuses: &BTreeMap<String, (Expectation, Option<String>)>) -> Vec<S
 }
 
 /// Checks that no promised message is lost.
-pub async fn nothing_is_lost(cluster: &Cluster, ledger: &Ledger) -> anyhow::Result<()> {
+pub async fn nothing_is_lost(cluster: &Cluster<impl RestEndpoint>, ledger: &Ledger) -> anyhow::Result<()> {
     let statuses = statuses(cluster, ledger).await?;
     let lost = lost(&statuses);
     let few = lost.iter().take(5).collect::<Vec<_>>();
@@ -133,7 +133,7 @@ pub async fn nothing_is_lost(cluster: &Cluster, ledger: &Ledger) -> anyhow::Resu
 
 /// Ends the load, and checks every promise.
 pub async fn finish_and_verify(
-    cluster: &Cluster,
+    cluster: &Cluster<impl RestEndpoint>,
     load: Load,
     ledger: &Ledger,
     receiver: &Receiver,

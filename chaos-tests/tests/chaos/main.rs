@@ -1,9 +1,10 @@
-//! Real clusters of real processes under real faults.
+//! Real clusters of real processes and containers under real faults.
 
 mod backends;
 mod bit_flips;
 mod breakers;
 mod catch_up;
+mod containers;
 mod crash_points;
 mod damage;
 mod disk;

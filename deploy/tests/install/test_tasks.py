@@ -11,7 +11,7 @@ from support import ROOT, run
 
 SCRIPTS = {f".ci/{path.name}" for path in (ROOT / ".ci").iterdir() if path.is_file()}
 # Only other scripts and the workflows call these.
-HELPERS = {f".ci/{name}" for name in ("apt", "program", "released", "runner", "setup", "tool")}
+HELPERS = {f".ci/{name}" for name in ("apt", "image", "program", "released", "runner", "setup", "tool")}
 CALLED = set(re.findall(r"^    ((?:\.ci|deploy)/\S+)", (ROOT / "justfile").read_text(), re.M))
 
 

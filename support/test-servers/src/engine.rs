@@ -1,6 +1,8 @@
-//! What testcontainers does not support: containers of other processes, a hard kill, the version of the API.
+//! What testcontainers does not support: containers of other processes, a hard kill, changes of networks, the version of the API.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::Context;
 use futures::StreamExt;
@@ -8,11 +10,17 @@ use testcontainers::bollard::Docker;
 use testcontainers::bollard::container::LogOutput;
 use testcontainers::bollard::errors::Error;
 use testcontainers::bollard::exec::{CreateExecOptions, StartExecResults};
+use testcontainers::bollard::models::{
+    EndpointSettings, NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
+};
 use testcontainers::bollard::query_parameters::{
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
 };
 use testcontainers::core::client::docker_client_instance;
 use tokio::sync::OnceCell;
+
+/// Maximum number of attempts to freeze a container that writes to its disk all the time.
+const MAX_PAUSE_ATTEMPTS: u32 = 1_000;
 
 /// The Docker engine.
 pub(crate) struct Engine(Docker);
@@ -59,7 +67,7 @@ impl Engine {
             match self.0.inspect_exec(&exec).await?.exit_code {
                 Some(0) => return Ok(printed),
                 Some(code) => anyhow::bail!("{command:?} ended with {code}: {printed}"),
-                None => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+                None => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
     }
@@ -71,6 +79,60 @@ impl Engine {
     pub(crate) async fn kill(&self, container: &str) -> anyhow::Result<()> {
         let options = KillContainerOptionsBuilder::new().signal("SIGKILL").build();
         Ok(self.0.kill_container(container, Some(options)).await?)
+    }
+
+    /// Freezes a container's processes.
+    pub(crate) async fn pause(&self, container: &str) -> anyhow::Result<()> {
+        for _ in 1..MAX_PAUSE_ATTEMPTS {
+            match self.0.pause_container(container).await {
+                // A process that waits for the disk cannot be frozen: the engine then gives up at once, and lets all
+                // processes continue.
+                Err(error) if error.to_string().contains("unable to freeze") => {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                paused => return Ok(paused?),
+            }
+        }
+        Ok(self.0.pause_container(container).await?)
+    }
+
+    /// Creates a network without a route to others. Returns the address that this machine has on it.
+    pub(crate) async fn create_network(
+        &self,
+        name: &str,
+        labels: HashMap<String, String>,
+    ) -> anyhow::Result<Ipv4Addr> {
+        let request = NetworkCreateRequest {
+            name: name.to_owned(),
+            internal: Some(true),
+            labels: Some(labels),
+            ..NetworkCreateRequest::default()
+        };
+        self.0.create_network(request).await?;
+
+        let subnets = self.0.inspect_network(name, None).await?.ipam.and_then(|ipam| ipam.config);
+        let gateway = subnets.into_iter().flatten().find_map(|subnet| subnet.gateway?.parse().ok());
+        gateway.with_context(|| format!("the network {name} has no gateway"))
+    }
+
+    /// Adds a container to a network, on which the others find it as `host`.
+    pub(crate) async fn connect_network(
+        &self,
+        network: &str,
+        container: &str,
+        host: &str,
+    ) -> anyhow::Result<()> {
+        let endpoint =
+            EndpointSettings { aliases: Some(vec![host.to_owned()]), ..EndpointSettings::default() };
+        let request =
+            NetworkConnectRequest { container: container.to_owned(), endpoint_config: Some(endpoint) };
+        Ok(self.0.connect_network(network, request).await?)
+    }
+
+    /// Removes a container's interface on a network. Its connections there hang, and are not closed.
+    pub(crate) async fn disconnect_network(&self, network: &str, container: &str) -> anyhow::Result<()> {
+        let request = NetworkDisconnectRequest { container: container.to_owned(), force: None };
+        Ok(self.0.disconnect_network(network, request).await?)
     }
 
     /// The last lines of a container's output.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use testcontainers::bollard::models::PortBinding;
+use testcontainers::bollard::models::{HostConfig, PortBinding};
 use testcontainers::core::wait::ExitWaitStrategy;
 use testcontainers::core::{Healthcheck, WaitFor};
 use testcontainers::runners::AsyncRunner;
@@ -36,7 +36,8 @@ pub(crate) struct ContainerSpec<'a> {
     labels: Vec<(&'static str, String)>,
 }
 
-/// A container whose server accepts connections.
+/// A container that was started.
+#[derive(Debug)]
 pub(crate) struct RunningContainer {
     pub(crate) container: ContainerAsync<GenericImage>,
     /// Its port on loopback, the same for as long as the container exists.
@@ -64,34 +65,18 @@ impl<'a> ContainerSpec<'a> {
     /// # Errors
     /// There is no engine or no image, or the server does not start; the error contains its last output.
     pub(crate) async fn start(self) -> anyhow::Result<RunningContainer> {
-        owner::prepare().await?;
-        let mut attempt = 1;
-        loop {
-            let port = free_port()?;
-            match run(self.request(port)).await {
-                Ok(container) => {
-                    wait_until_ready(self.kind, port, container.id()).await?;
-                    return Ok(RunningContainer { container, port });
-                }
-                Err(error) if attempt < MAX_ATTEMPTS && is_port_in_use(&error) => attempt += 1,
-                Err(error) => {
-                    let image = format!("message-hub/{}:{}", self.kind.name(), self.kind.tag());
-                    return Err(error).with_context(|| {
-                        format!("{image} does not start (`deploy/servers test-images` makes it)")
-                    });
-                }
-            }
-        }
+        let started = run_on_free_port(|port| self.request(port)).await.with_context(|| {
+            let image = format!("message-hub/{}:{}", self.kind.name(), self.kind.tag());
+            format!("{image} does not start (`deploy/servers test-images` makes it)")
+        })?;
+
+        wait_until_ready(self.kind, started.port, started.container.id()).await?;
+        Ok(started)
     }
 
     fn request(&self, port: u16) -> ContainerRequest<GenericImage> {
-        // Where no port is given, the engine chooses one.
         let direct = self.kind.direct_ports().iter().map(|inner| (*inner, None));
-        let bindings =
-            direct.chain([(self.kind.inner_port(), Some(port.to_string()))]).map(|(inner, host_port)| {
-                let binding = PortBinding { host_ip: Some(Ipv4Addr::LOCALHOST.to_string()), host_port };
-                (format!("{inner}/tcp"), Some(vec![binding]))
-            });
+        let ports = direct.chain([(self.kind.inner_port(), Some(port))]);
 
         let command = self.kind.command().iter().map(|&word| word.to_owned());
         let mut request = image(self.kind)
@@ -105,8 +90,7 @@ impl<'a> ContainerSpec<'a> {
             .with_health_check(Healthcheck::none())
             .with_host_config_modifier(move |host| {
                 negotiate_api_version();
-                host.publish_all_ports = Some(false);
-                host.port_bindings = Some(bindings.clone().collect());
+                publish_on_loopback(host, ports.clone());
             });
         for (name, value) in self.kind.environment() {
             request = request.with_env_var(*name, *value);
@@ -122,9 +106,45 @@ fn image(kind: Kind) -> GenericImage {
     GenericImage::new(format!("message-hub/{}", kind.name()), kind.tag())
 }
 
+/// Publishes each port of a container at its port on loopback. Where there is none, the engine chooses one.
+pub(crate) fn publish_on_loopback(
+    host: &mut HostConfig,
+    ports: impl IntoIterator<Item = (u16, Option<u16>)>,
+) {
+    let bindings = ports.into_iter().map(|(inner, outer)| {
+        let binding = PortBinding {
+            host_ip: Some(Ipv4Addr::LOCALHOST.to_string()),
+            host_port: outer.map(|port| port.to_string()),
+        };
+        (format!("{inner}/tcp"), Some(vec![binding]))
+    });
+
+    host.publish_all_ports = Some(false);
+    host.port_bindings = Some(bindings.collect());
+}
+
+/// Starts the container that `request` describes for a free port on loopback.
+pub(crate) async fn run_on_free_port(
+    request: impl Fn(u16) -> ContainerRequest<GenericImage>,
+) -> anyhow::Result<RunningContainer> {
+    owner::prepare().await?;
+
+    let mut attempt = 1;
+    loop {
+        let port = free_port()?;
+        match run(request(port)).await {
+            Ok(container) => return Ok(RunningContainer { container, port }),
+            Err(error) if attempt < MAX_ATTEMPTS && is_port_in_use(&error) => attempt += 1,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 /// Starts one container at a time in a process: the starts share a client, and the first one agrees on its version with the
 /// engine.
-async fn run(request: ContainerRequest<GenericImage>) -> anyhow::Result<ContainerAsync<GenericImage>> {
+pub(crate) async fn run(
+    request: ContainerRequest<GenericImage>,
+) -> anyhow::Result<ContainerAsync<GenericImage>> {
     static ONE: Mutex<()> = Mutex::const_new(());
     let _one = ONE.lock().await;
     Ok(request.start().await?)

@@ -1,16 +1,12 @@
 //! A test's own server, which can be stopped, frozen, killed and emptied.
 
 use std::fmt;
-use std::time::Duration;
 
 use crate::engine::Engine;
 use crate::kind::{self, LOGIN};
 use crate::launch::{self, ContainerSpec, RunningContainer};
 use crate::owner::Owner;
-use crate::{BrokerAdmin, Kind, probe};
-
-/// Maximum number of attempts to freeze a server that writes to its disk all the time.
-const MAX_PAUSE_ATTEMPTS: u32 = 1_000;
+use crate::{BrokerAdmin, Kind, Network, probe};
 
 /// A server in its own container, which is removed when this is dropped. Its URL stays the same for as long as it exists,
 /// whatever happens to it. Drop it inside the async runtime.
@@ -69,6 +65,16 @@ impl Server {
         self.kind.url(self.started.port, self.kind.default_namespace())
     }
 
+    /// Adds it to a network. Returns its URL for the containers on that network.
+    ///
+    /// # Errors
+    /// The engine refused.
+    pub async fn join(&self, network: &Network) -> anyhow::Result<String> {
+        let host = self.kind.name();
+        network.connect(self.id(), host).await?;
+        Ok(self.url_with_hosts(&format!("{host}:{}", self.kind.inner_port())))
+    }
+
     /// For [`Kind::PostgresHa`]: a URL with the hosts of the primary and the standby, past the pooler.
     ///
     /// # Errors
@@ -78,7 +84,11 @@ impl Server {
         for inner in self.kind.direct_ports() {
             hosts.push(format!("127.0.0.1:{}", self.started.container.get_host_port_ipv4(*inner).await?));
         }
-        Ok(self.url().replace(&format!("127.0.0.1:{}", self.port()), &hosts.join(",")))
+        Ok(self.url_with_hosts(&hosts.join(",")))
+    }
+
+    fn url_with_hosts(&self, hosts: &str) -> String {
+        self.url().replace(&format!("127.0.0.1:{}", self.port()), hosts)
     }
 
     /// Its port on 127.0.0.1.
@@ -125,17 +135,7 @@ impl Server {
     /// # Errors
     /// It is not running.
     pub async fn pause(&self) -> anyhow::Result<()> {
-        for _ in 1..MAX_PAUSE_ATTEMPTS {
-            match self.started.container.pause().await {
-                // A process that waits for the disk cannot be frozen: the engine then gives up at once, and lets all
-                // processes continue.
-                Err(error) if format!("{error:?}").contains("unable to freeze") => {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                paused => return Ok(paused?),
-            }
-        }
-        Ok(self.started.container.pause().await?)
+        Engine::get().await?.pause(self.id()).await
     }
 
     /// Lets it continue after [`Server::pause`].

@@ -66,7 +66,8 @@ impl World {
         }
 
         let urls = cluster.urls()?;
-        let open_bank = |number| Bank::open(number, dir.path(), None, &urls, &cluster.client, BALANCE);
+        let open_bank =
+            |number| Bank::open(number, address::banks(), dir.path(), None, &urls, &cluster.client, BALANCE);
         let banks = [open_bank(1).await?, open_bank(2).await?];
 
         let listener = TcpListener::bind((address::loopback(9), 0)).await?.into_std()?;

@@ -8,7 +8,7 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hub_chaos_tests::bank::Bank;
 use hub_chaos_tests::cluster::Cluster;
-use hub_chaos_tests::{scenario, sizes, wait};
+use hub_chaos_tests::{address, scenario, sizes, wait};
 use hyper::Method;
 use serde_json::json;
 
@@ -21,7 +21,8 @@ fn what_is_in_doubt_drains_after_a_kill() -> anyhow::Result<()> {
     scenario::run_concurrently("transactions-drain", async |folder| {
         let mut cluster = Cluster::start(folder, 3, &[]).await?;
         let urls = cluster.urls()?;
-        let mut bank = Bank::open(0, folder.path(), None, &urls, &cluster.client, 0).await?;
+        let mut bank =
+            Bank::open(0, address::banks(), folder.path(), None, &urls, &cluster.client, 0).await?;
         cluster.register(&bank.name, &bank.url()).await?;
         let body = json!({ "participants": [{ "service": bank.name }], "timeout_seconds": 600 });
         let count = sizes::current().in_doubt;

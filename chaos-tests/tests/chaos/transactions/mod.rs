@@ -3,7 +3,8 @@
 
 mod drain;
 mod harness;
-mod transfers;
+pub(crate) mod services;
+pub(crate) mod transfers;
 
 use std::time::Duration;
 
@@ -39,16 +40,16 @@ mod extended {
 
             // The bank is frozen until the hub gives up waiting for its votes, so it is asked to prepare after it was told to roll
             // back.
-            let bank = harness.banks.last().context("a bank")?;
+            let bank = harness.services.banks.last().context("a bank")?;
             bank.freeze()?;
             harness.aborted(20).await?;
             bank.thaw()?;
             harness.transferred(transfers).await?;
 
-            let bank = harness.banks.first_mut().context("a bank")?;
+            let bank = harness.services.banks.first_mut().context("a bank")?;
             bank.kill().await?;
             harness.decided(transfers).await?;
-            harness.banks.first_mut().context("a bank")?.start().await?;
+            harness.services.banks.first_mut().context("a bank")?.start().await?;
             harness.transferred(transfers).await?;
             harness.check().await
         })

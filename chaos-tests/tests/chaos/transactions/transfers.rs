@@ -1,13 +1,15 @@
 //! Clients that move money, and what they were told.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hub_chaos_tests::bank::ACCOUNT;
 use hub_chaos_tests::client::{ApiResponse, Client};
-use hub_chaos_tests::sizes;
+use hub_chaos_tests::support::LOAD_TIMEOUT;
+use hub_chaos_tests::wait;
 use hyper::Method;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -23,38 +25,61 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What clients were told: transaction to outcome.
 #[derive(Debug, Default)]
-pub(super) struct ObservedOutcomes {
+pub(crate) struct ObservedOutcomes {
     outcomes: Mutex<BTreeMap<String, &'static str>>,
     retries: AtomicUsize,
     unexpected: Mutex<Option<ApiResponse>>,
 }
 
 impl ObservedOutcomes {
-    pub(super) fn outcomes(&self) -> BTreeMap<String, &'static str> {
+    pub(crate) fn outcomes(&self) -> BTreeMap<String, &'static str> {
         self.outcomes.lock().clone()
     }
 
     /// Transfers that ended, whatever the outcome.
-    pub(super) fn ended(&self) -> usize {
+    pub(crate) fn ended(&self) -> usize {
         self.outcomes.lock().len()
     }
 
     /// Transfers that ended like this.
-    pub(super) fn ended_as(&self, outcome: &str) -> usize {
+    pub(crate) fn ended_as(&self, outcome: &str) -> usize {
         let outcomes = self.outcomes.lock();
         outcomes.values().filter(|other| **other == outcome).count()
     }
 
     /// Calls that had to be repeated, because their outcome was unknown.
-    pub(super) fn retries(&self) -> usize {
+    pub(crate) fn retries(&self) -> usize {
         self.retries.load(Ordering::SeqCst)
     }
 
     /// # Errors
     /// A node gave an answer that the interface does not allow.
-    pub(super) fn check_no_unexpected(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_no_unexpected(&self) -> anyhow::Result<()> {
         let unexpected = self.unexpected.lock();
         unexpected.as_ref().map_or(Ok(()), |response| Err(anyhow::anyhow!("unexpected: {response:?}")))
+    }
+
+    /// Waits until the number that `of` returns has grown by `count`.
+    pub(crate) async fn wait_for_more(
+        &self,
+        what: &str,
+        count: usize,
+        of: impl Fn(&Self) -> usize,
+    ) -> anyhow::Result<()> {
+        let before = of(self);
+        #[expect(clippy::disallowed_methods, reason = "a test measures real time")]
+        let began = Instant::now();
+        wait::until(what, LOAD_TIMEOUT, async || {
+            if let Err(unexpected) = self.check_no_unexpected() {
+                return Ok(Some(Err(unexpected)));
+            }
+            let more = of(self) - before;
+            anyhow::ensure!(more >= count, "{more} of {count}");
+            Ok(Some(Ok(())))
+        })
+        .await??;
+        writeln!(io::stdout().lock(), "{what}: {count} more in {:?}", began.elapsed())?;
+        Ok(())
     }
 
     fn record(&self, id: &str, outcome: &'static str) {
@@ -82,8 +107,8 @@ impl ObservedOutcomes {
 }
 
 /// Clients at work.
-pub(super) struct Transfers {
-    pub(super) observed: Arc<ObservedOutcomes>,
+pub(crate) struct Transfers {
+    pub(crate) observed: Arc<ObservedOutcomes>,
     stop: Arc<AtomicBool>,
     full_load: Arc<AtomicBool>,
     clients: JoinSet<()>,
@@ -91,12 +116,12 @@ pub(super) struct Transfers {
 
 impl Transfers {
     /// Moves money between `banks` from now on, through any node.
-    pub(super) fn start(client: &Client, urls: &[String], banks: usize) -> Self {
+    pub(crate) fn start(client: &Client, urls: &[String], banks: usize, client_count: usize) -> Self {
         let observed = Arc::<ObservedOutcomes>::default();
         let stop = Arc::<AtomicBool>::default();
         let mut clients = JoinSet::new();
         let full_load = Arc::<AtomicBool>::default();
-        for number in 0..sizes::current().clients {
+        for number in 0..client_count {
             let mover = TransferClient {
                 number,
                 client: client.with_timeout(REQUEST_TIMEOUT),
@@ -110,12 +135,12 @@ impl Transfers {
     }
 
     /// All clients work from now on.
-    pub(super) fn full_load(&self) {
+    pub(crate) fn full_load(&self) {
         self.full_load.store(true, Ordering::SeqCst);
     }
 
     /// Waits until every client has an answer to its last transfer.
-    pub(super) async fn finish(mut self) -> Arc<ObservedOutcomes> {
+    pub(crate) async fn finish(mut self) -> Arc<ObservedOutcomes> {
         self.stop.store(true, Ordering::SeqCst);
         while self.clients.join_next().await.is_some() {}
         self.observed
