@@ -30,6 +30,7 @@ use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::problem::Problem;
+use crate::refusals::RefusalCollector;
 use crate::request_log::RequestLog;
 use crate::traffic::Traffic;
 use crate::wait_slots::{WaitSlot, WaitSlots};
@@ -152,6 +153,7 @@ impl Hub {
         let metrics = Arc::new(Metrics::register(&ports.registry)?);
         let counters = Arc::clone(&metrics);
         ports.stats.on_denial(move |denial| counters.denied(denial.mode));
+        ports.registry.register(Box::new(RefusalCollector::new(ports.stats.clone())?))?;
 
         Ok(Arc::new(Self {
             load: LoadShedder::new(ports.options.clone(), metrics.in_flight.clone()),

@@ -18,6 +18,7 @@ mod options;
 mod parameters;
 mod port_errors;
 pub mod problem;
+mod refusals;
 mod request_log;
 mod router;
 mod server;

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
 use hub_core::error::{CATALOGUE, Code, Explanation, FieldError, code};
+use hub_core::id::ServiceName;
 use hub_core::transaction::{Outcome, Status, Transaction, TransactionId};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -75,7 +76,13 @@ struct ProblemExtensions {
     transaction_status: Option<Status>,
     votes: Vec<BranchVote>,
     headers: HeaderMap,
+    sender: Option<ServiceName>,
+    item_problems: Vec<Problem>,
 }
+
+/// The problems of the messages that a batch has refused, although its response is a success.
+#[derive(Clone)]
+pub(crate) struct ItemProblems(pub(crate) Vec<Problem>);
 
 /// A problem as it is written.
 #[derive(Debug, Serialize, ToSchema)]
@@ -191,7 +198,7 @@ impl Problem {
         let first = errors.first().map_or(code::INVALID_FIELDS, |error| error.code);
         let shared = errors.iter().all(|error| error.code == first);
         let detail = match (errors.len(), errors.first()) {
-            (1, Some(only)) => Cow::Owned(format!("{}: {}", pointer_name(&only.pointer), only.detail)),
+            (1, Some(only)) => Cow::Owned(describe_field(only)),
             (count @ FieldError::MAX_LISTED, _) => {
                 Cow::Owned(format!("at least {count} fields are not valid; `errors` has the first ones"))
             }
@@ -362,6 +369,44 @@ impl Problem {
         self
     }
 
+    /// Names the service whose message is refused, if the token may be that of another. The response does not show it.
+    pub(crate) fn set_sender(&mut self, sender: ServiceName) {
+        self.extensions().sender = Some(sender);
+    }
+
+    pub(crate) fn sender(&self) -> Option<&ServiceName> {
+        self.extensions.as_ref()?.sender.as_ref()
+    }
+
+    /// Adds the problems of the messages for which an atomic batch is refused.
+    pub(crate) fn with_item_problems(mut self, problems: Vec<Self>) -> Self {
+        self.extensions().item_problems = problems;
+        self
+    }
+
+    /// Those problems of its messages, or else this one.
+    pub(crate) fn root_causes(&self) -> &[Self] {
+        match &self.extensions {
+            Some(parts) if !parts.item_problems.is_empty() => &parts.item_problems,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Its detail for a reader who does not have the response, and so cannot look into `errors`.
+    pub(crate) fn summary(&self) -> String {
+        match &self.extensions {
+            Some(parts) if parts.errors.len() > 1 => {
+                parts.errors.iter().map(describe_field).collect::<Vec<_>>().join("; ")
+            }
+            _ => self.detail.to_string(),
+        }
+    }
+
+    /// The title of its code.
+    pub(crate) fn title(&self) -> &'static str {
+        explain(self.code).map_or("Internal error", |entry| entry.title)
+    }
+
     /// Its code.
     #[must_use]
     pub const fn code(&self) -> Code {
@@ -388,7 +433,7 @@ impl Problem {
         let parts = self.extensions.as_deref();
         Body {
             kind: format!("{TYPE_BASE}{}", self.code),
-            title: explain(self.code).map_or("Internal error", |entry| entry.title),
+            title: self.title(),
             status: self.status().as_u16(),
             detail: &self.detail,
             instance,
@@ -459,6 +504,7 @@ fn millis(wait: Duration) -> u64 {
     u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn pointer_name(pointer: &str) -> &str {
-    if pointer.is_empty() { "the body" } else { pointer }
+fn describe_field(error: &FieldError) -> String {
+    let name = if error.pointer.is_empty() { "the body" } else { &error.pointer };
+    format!("{name}: {}", error.detail)
 }

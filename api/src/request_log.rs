@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use axum::http::{Method, StatusCode, Uri};
+use hub_core::access::Principal;
 use hub_core::error::Code;
 use hub_core::log_throttle::LogThrottle;
 use hub_core::reloadable::Reloadable;
@@ -10,6 +11,9 @@ use hub_core::reloadable::Reloadable;
 use crate::extract::{PeerAddr, Trace};
 use crate::options::Options;
 use crate::problem::Problem;
+
+/// Beyond this many kinds of refusals at a time, all callers share the line of a code.
+const MAX_REJECTION_KEYS: usize = 100;
 
 /// Logs the hub's failures as warnings and refused requests as information: the caller, the request and the reason. Repeated
 /// refusals are counted and reported every ten seconds, unless every request should have its own line. Successes are logged only
@@ -23,7 +27,7 @@ pub(crate) struct RequestLog {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RejectionKey {
     code: Code,
-    /// The caller; `None` for all callers, if the hub is at fault.
+    /// The caller; `None` for all callers if the hub is at fault, and for all that have no rights.
     caller: Option<String>,
 }
 
@@ -32,11 +36,12 @@ pub(crate) struct CompletedRequest<'a> {
     pub(crate) method: &'a Method,
     pub(crate) uri: &'a Uri,
     pub(crate) trace: &'a Trace,
-    /// The token's subject.
-    pub(crate) caller: Option<&'a str>,
+    /// The holder of its token, if the signature is valid.
+    pub(crate) caller: Option<&'a Principal>,
     pub(crate) origin: Option<PeerAddr>,
     pub(crate) status: StatusCode,
-    pub(crate) problem: Option<&'a Problem>,
+    /// Its problem, or one for each refused message of a batch.
+    pub(crate) problems: &'a [Problem],
     pub(crate) elapsed: Duration,
     /// Whether it is logged only at `debug`: a probe, which comes every second and has its result in the response, or a call for a
     /// page, whose own line says how it went.
@@ -52,12 +57,15 @@ impl RequestLog {
     /// Writes the line of a request that was answered at `now`.
     pub(crate) fn write(&self, request: &CompletedRequest<'_>, now: Instant) {
         let all = self.options.get().log_requests;
-        let code = request.problem.map(Problem::code);
+        let problem = request.problems.first();
+        let code = problem.map(Problem::code);
         let failed = request.status.is_server_error();
         let fault = request.status == StatusCode::INTERNAL_SERVER_ERROR;
         let unsaid = match code {
             Some(code) if !(all || fault || request.is_minor) => {
-                let caller = request.caller.filter(|_| !failed).map(str::to_owned);
+                let is_by_caller = !failed && self.rejections.kinds() < MAX_REJECTION_KEYS;
+                let caller = request.caller.filter(|caller| is_by_caller && caller.has_any_right());
+                let caller = caller.map(|caller| caller.subject.clone());
                 self.rejections.should_log(RejectionKey { code, caller }, now)
             }
             _ => Some(0),
@@ -70,8 +78,9 @@ impl RequestLog {
                     path = request.uri.path(),
                     status = request.status.as_u16(),
                     code = code.map(tracing::field::display),
-                    reason = request.problem.map(Problem::reason),
-                    caller = request.caller,
+                    reason = problem.map(Problem::reason),
+                    refused = Some(request.problems.len()).filter(|count| *count > 1),
+                    caller = request.caller.map(|caller| caller.subject.as_str()),
                     from = request.origin.map(|PeerAddr(from)| tracing::field::display(from)),
                     ms = request.elapsed.as_secs_f64() * 1_000.0,
                     trace_id = &*request.trace.id,
@@ -85,7 +94,7 @@ impl RequestLog {
             line!(debug);
         } else if failed {
             line!(warn);
-        } else if all || request.status.is_client_error() {
+        } else if all || problem.is_some() || request.status.is_client_error() {
             line!(info);
         } else {
             line!(debug);

@@ -28,6 +28,11 @@ impl<K> Default for LogThrottle<K> {
 }
 
 impl<K: Eq + Hash> LogThrottle<K> {
+    /// How many kinds it remembers.
+    pub fn kinds(&self) -> usize {
+        self.0.lock().len()
+    }
+
     /// Whether to report an event of this kind now, and how many were suppressed since the last report.
     pub fn should_log(&self, kind: K, now: Instant) -> Option<u64> {
         let mut kinds = self.0.lock();

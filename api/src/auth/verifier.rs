@@ -105,6 +105,12 @@ impl Verifier {
         }
     }
 
+    /// Whom a token with a valid signature names, even outside its lifetime. Only for reports: this authorises nothing.
+    pub(crate) fn holder_of(&self, token: &str) -> Option<Arc<Principal>> {
+        let verified = self.cache.get(&hash(token)).or_else(|| self.current().verify(token).ok())?;
+        Some(verified.principal)
+    }
+
     /// A token for the same caller that fits into a cookie. `None` if there is no secret, or the caller's issuer is gone.
     pub fn issue_session(&self, caller: &Principal, until: Timestamp) -> Option<String> {
         let trust = self.current();

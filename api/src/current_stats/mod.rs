@@ -1,4 +1,4 @@
-//! What the nodes know about the present: bottlenecks, polls and outboxes.
+//! What the nodes know about the present: bottlenecks, polls, outboxes and refusals.
 
 mod polls;
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hub_core::port::{NodeStatus, PeerQueryError};
-use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, Report};
+use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, RefusalCount, Report};
 
 pub(crate) use self::polls::Polls;
 use crate::hub::Hub;
@@ -22,6 +22,7 @@ pub(crate) struct CurrentStats {
     pub(crate) bottlenecks: Bottlenecks,
     pub(crate) polls: Polls,
     pub(crate) outboxes: Outboxes,
+    pub(crate) refusals: Vec<RefusalCount>,
 }
 
 impl CurrentStats {
@@ -32,12 +33,14 @@ impl CurrentStats {
         let reports = fetch_reports(hub, &nodes, &Query::current(now)).await;
         let polls = Polls::of(&nodes, &reports, now);
         let outboxes = outboxes(&nodes, &reports);
+        let refusals =
+            RefusalCount::sum(reports.iter().flatten().flat_map(|report| report.traffic.refusals.clone()));
 
         let mut merged = Report::default();
         for report in reports.into_iter().flatten() {
             merged.merge(report.traffic);
         }
-        Self { bottlenecks: merged.bottlenecks, polls, outboxes }
+        Self { bottlenecks: merged.bottlenecks, polls, outboxes, refusals }
     }
 
     /// For routes that programs call often.

@@ -39,7 +39,10 @@ impl Caller {
     /// Reads and verifies the token.
     pub(crate) async fn authenticate(parts: &Parts, hub: &Hub) -> Result<Self, Problem> {
         let verifier = match &hub.access {
-            Access::Open(everyone) => return Ok(Self(Arc::clone(everyone))),
+            Access::Open(everyone) => {
+                note_caller(parts, Arc::clone(everyone));
+                return Ok(Self(Arc::clone(everyone)));
+            }
             Access::Tokens(verifier) => verifier,
         };
         let token = if parts.headers.contains_key(AUTHORIZATION) {
@@ -49,11 +52,18 @@ impl Caller {
         };
         let token = token.ok_or_else(no_token)?;
         let verified = verifier.verify_with_fresh_keys(token, hub.clock.wall()).await;
-        let mut principal = verified.map_err(|error| token_problem(error, token))?;
-        if let Some(slot) = parts.extensions.get::<CallerSlot>() {
-            slot.set(&principal);
+
+        // The log and the overview name the holder of an expired token, too.
+        let holder = match &verified {
+            Ok(principal) => Some(Arc::clone(principal)),
+            Err(TokenError::Expired | TokenError::NotYetValid) => verifier.holder_of(token),
+            Err(_) => None,
+        };
+        if let Some(holder) = holder {
+            note_caller(parts, holder);
         }
 
+        let mut principal = verified.map_err(|error| token_problem(error, token))?;
         if hub.view.with(|state| state.revocations.covers(&principal)) {
             return Err(Problem::new(code::REVOKED_TOKEN, "the token is revoked"));
         }
@@ -192,6 +202,12 @@ impl Caller {
         self.0.has_scope(Scope::MessagesAdmin)
             || (self.0.has_scope(Scope::MessagesRead) && is_party)
             || (self.0.manages(&message.target) && !record.may_be_unreleased())
+    }
+}
+
+fn note_caller(parts: &Parts, principal: Arc<Principal>) {
+    if let Some(slot) = parts.extensions.get::<CallerSlot>() {
+        slot.set(principal);
     }
 }
 

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use aws_lc_rs::digest;
 use axum::extract::{FromRequestParts, Query};
+use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method};
 use hub_core::error::{FieldError, code};
@@ -30,10 +31,16 @@ impl<S: Sync> FromRequestParts<S> for Params {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        if parts.uri.query().is_none_or(str::is_empty) {
+        Self::from_uri(&parts.uri)
+    }
+}
+
+impl Params {
+    pub(crate) fn from_uri(uri: &Uri) -> Result<Self, Problem> {
+        if uri.query().is_none_or(str::is_empty) {
             return Ok(Self::default());
         }
-        let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri)
+        let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|error| Problem::new(code::BAD_REQUEST, format!("the query cannot be read: {error}")))?;
         if pairs.len() > MAX_PARAMETERS {
             let detail = format!("the query has more than {MAX_PARAMETERS} parameters");
@@ -41,9 +48,7 @@ impl<S: Sync> FromRequestParts<S> for Params {
         }
         Ok(Self { pairs, invalid: Vec::new() })
     }
-}
 
-impl Params {
     /// Takes a parameter; an empty one counts as absent.
     pub(crate) fn text(&mut self, name: &str) -> Option<String> {
         let at = self.pairs.iter().position(|(key, _)| key == name)?;

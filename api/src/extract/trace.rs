@@ -131,13 +131,13 @@ pub(crate) struct CallerSlot(Arc<OnceLock<Arc<Principal>>>);
 
 impl CallerSlot {
     /// Records the principal once the token has been read.
-    pub(super) fn set(&self, principal: &Arc<Principal>) {
-        self.0.get_or_init(|| Arc::clone(principal));
+    pub(super) fn set(&self, principal: Arc<Principal>) {
+        self.0.get_or_init(|| principal);
     }
 
-    /// The token's subject; `None` without a valid token.
-    pub(crate) fn subject(&self) -> Option<&str> {
-        self.0.get().map(|principal| principal.subject.as_str())
+    /// `None` without a token whose signature is valid. The token may have expired, or be revoked.
+    pub(crate) fn get(&self) -> Option<&Principal> {
+        self.0.get().map(Arc::as_ref)
     }
 }
 

@@ -32,7 +32,8 @@ use self::page::{PAGE, PageContext, PageRejection};
 use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace};
 use crate::hub::Hub;
 use crate::long_poll::WaitTime;
-use crate::problem::{PROBLEM_JSON, Problem};
+use crate::problem::{ItemProblems, PROBLEM_JSON, Problem};
+use crate::refusals;
 use crate::request_log::CompletedRequest;
 use crate::sse::{is_stream_request, retry_later_stream};
 
@@ -202,20 +203,27 @@ fn finish_response(hub: &Hub, context: &RequestContext, mut response: Response) 
         (Some(page), Some(problem)) => page.record_problem(response.status(), problem.clone()),
         (Some(_), None) => {}
     }
+
     let refused = response.extensions_mut().remove::<PageRejection>();
     let problem = problem.or_else(|| refused.map(|PageRejection(problem)| problem));
+    let items = response.extensions_mut().remove().map_or_else(Vec::new, |ItemProblems(items)| items);
+
     let completed = CompletedRequest {
         method: &context.method,
         uri: &context.uri,
         trace: &context.trace,
-        caller: context.caller.subject(),
+        caller: context.caller.get(),
         origin: context.origin,
         status: response.status(),
-        problem: problem.as_ref(),
+        problems: problem.as_ref().map_or(&items, Problem::root_causes),
         elapsed,
         is_minor: context.is_probe() || context.page.is_some(),
     };
     hub.request_log.write(&completed, now);
+    // The console shows a refusal to the person who caused it.
+    if context.page.is_none() {
+        refusals::count(&hub.stats, context.route(), &completed);
+    }
     response
 }
 

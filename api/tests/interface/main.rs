@@ -48,6 +48,7 @@ mod participants;
 mod problem_size;
 mod provider;
 mod rates;
+mod refusals;
 mod repeats;
 mod replies;
 mod reregistration;

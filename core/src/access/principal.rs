@@ -145,6 +145,11 @@ impl Principal {
         self.scopes.contains(&scope)
     }
 
+    /// Whether the caller may do anything. Any pod or employee can get a token without rights from an identity provider.
+    pub fn has_any_right(&self) -> bool {
+        !self.scopes.is_empty() || !self.manages.is_empty()
+    }
+
     /// Whether the caller manages this service or topic.
     pub fn manages(&self, name: &ServiceName) -> bool {
         self.manages.iter().any(|pattern| matches_pattern(pattern, name.as_str()))

@@ -4,9 +4,11 @@ mod counts;
 mod history;
 mod outboxes;
 mod recorder;
+mod refusals;
 mod report;
 
 pub use counts::{Counts, Flow};
 pub use outboxes::{AgedRelayReport, Outbox, Outboxes, STUCK_AFTER};
 pub use recorder::Recorder;
+pub use refusals::{REFUSAL_WINDOW, RefusalCount, RefusedSender};
 pub use report::{Bottlenecks, Concurrency, FlowCounts, NodeReport, Query, Range, Report, Step};

@@ -9,10 +9,12 @@ use parking_lot::Mutex;
 
 use super::history::History;
 use super::outboxes::RelayReports;
-use super::{Bottlenecks, Concurrency, Counts, Flow, Query, Report};
+use super::refusals::RefusalTable;
+use super::{Bottlenecks, Concurrency, Counts, Flow, Query, RefusalCount, RefusedSender, Report};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
 use crate::delivery::AttemptOutcome;
+use crate::error::Code;
 use crate::id::ServiceName;
 use crate::message::NewMessage;
 use crate::port::{AcceptMode, AcceptRefusal, Accepted, Backlog, Clock, MessageStore, StoreError};
@@ -31,6 +33,7 @@ pub struct Recorder {
     last_polls: Arc<Mutex<HashMap<ServiceName, Instant>>>,
     bottlenecks: Arc<Mutex<Bottlenecks>>,
     relays: Arc<Mutex<RelayReports>>,
+    refusals: Arc<Mutex<RefusalTable>>,
     denial_listener: Arc<OnceLock<DenialListener>>,
 }
 
@@ -45,6 +48,7 @@ impl Recorder {
             last_polls: Arc::default(),
             bottlenecks: Arc::default(),
             relays: Arc::default(),
+            refusals: Arc::default(),
             denial_listener: Arc::default(),
         }
     }
@@ -104,6 +108,16 @@ impl Recorder {
         self.relays.lock().record(service, report, self.clock.instant());
     }
 
+    /// Counts a refused call, or a refused message of a batch.
+    pub fn count_refusal(&self, sender: RefusedSender, code: Code, reason: &str) {
+        self.refusals.lock().record(sender, code, reason, self.clock.instant());
+    }
+
+    /// What this node has refused lately.
+    pub fn refusals(&self) -> Vec<RefusalCount> {
+        self.refusals.lock().counts(self.clock.instant())
+    }
+
     /// Counts something that an access rule does not allow.
     pub fn count_denial(&self, denial: &Denial) {
         self.history.lock().count_denial(denial, self.clock.now());
@@ -155,6 +169,7 @@ impl Recorder {
             poll_ages: Some(self.poll_ages()),
             bottlenecks,
             relays,
+            refusals: self.refusals(),
             ..history.report(query, self.clock.now())
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{AgedRelayReport, Counts, Flow};
+use super::{AgedRelayReport, Counts, Flow, RefusalCount};
 use crate::access::Denial;
 use crate::concurrency::Bottleneck;
 use crate::id::ServiceName;
@@ -183,6 +183,9 @@ pub struct Report {
     /// The last reports of relays to this node. Nodes of version 0.4 leave it out, and [`Self::merge`] ignores it.
     #[serde(default)]
     pub relays: Option<Vec<AgedRelayReport>>,
+    /// What this node has refused lately. Nodes of version 0.5 leave it out, and [`Self::merge`] ignores it.
+    #[serde(default)]
+    pub refusals: Vec<RefusalCount>,
 }
 
 /// What limits each service with waiting messages.

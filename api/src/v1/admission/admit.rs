@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::access::{Denial, enforce};
+use hub_core::access::{Denial, Scope, enforce};
 use hub_core::control;
 use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
@@ -165,6 +165,16 @@ impl<'a> Admission<'a> {
             waits: false,
             now: hub.clock.now(),
             deadline: hub.deadline(),
+        }
+    }
+
+    /// Names the sender of a refused message. An administrator's token sends for many services, so it does not tell which.
+    pub(crate) fn attribute(&self, problem: &mut Problem, text: &str) {
+        if self.caller.0.has_scope(Scope::MessagesAdmin)
+            && let Some(sender) =
+                Draft::parse(text).ok().and_then(|draft| draft.input.sender_service?.parse().ok())
+        {
+            problem.set_sender(sender);
         }
     }
 

@@ -23,7 +23,7 @@ use crate::extract::{Caller, MediaType, Params, Trace, idempotency_key, read_bod
 use crate::hub::Hub;
 use crate::json;
 use crate::load::ShedClass;
-use crate::problem::{self, Problem};
+use crate::problem::{self, ItemProblems, Problem};
 use crate::v1::admission::{
     AcceptOutcome, Admission, CommitScope, DryRun, RateLimitDecision, accept, attach_accepted,
     check_rate_limits, mark_replayed,
@@ -148,6 +148,7 @@ pub(super) async fn send_batch(
     let mut admitted = admission.admit_all(&items, &contexts, key.as_deref()).await;
     if atomic {
         if admitted.iter().any(Result::is_err) {
+            attribute_all(&admission, &items, &mut admitted);
             return Err(rejected_batch(&hub, &admitted));
         }
         let mut transactions = admitted.iter().flatten().map(NewMessage::transaction);
@@ -167,7 +168,22 @@ pub(super) async fn send_batch(
     } else {
         accept_each(&hub, admitted, deadline).await
     };
-    rate_limits.add_headers(outcomes.map(|outcomes| batch_response(&hub, &outcomes)))
+
+    rate_limits.add_headers(outcomes.and_then(|mut outcomes| {
+        attribute_all(&admission, &items, &mut outcomes);
+        if atomic && outcomes.iter().any(Result::is_err) {
+            return Err(rejected_batch(&hub, &outcomes));
+        }
+        Ok(batch_response(&hub, outcomes))
+    }))
+}
+
+fn attribute_all<T>(admission: &Admission<'_>, items: &[&str], outcomes: &mut [Result<T, Problem>]) {
+    for (text, outcome) in items.iter().zip(outcomes) {
+        if let Err(problem) = outcome {
+            admission.attribute(problem, text);
+        }
+    }
 }
 
 /// Whether a message has an ordering key, valid or not. Parses only those that may have one, by its name or behind an escape.
@@ -250,12 +266,12 @@ async fn accept_all(
     }
     let ids = messages.iter().map(|message| Some(message.id.to_string())).collect();
     let outcomes = store_messages(hub, messages, AcceptMode::Atomic, deadline, ids).await?;
-    let problems = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+    let mut problems = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     // Whether they were stored is unknown, so the batch cannot be called refused.
-    if let Some(unknown) = problems().find(|problem| !problem.had_no_effect()) {
+    if let Some(unknown) = problems.find(|problem| !problem.had_no_effect()) {
         return Err(unknown.clone());
     }
-    if problems().next().is_some() { Err(rejected_batch(hub, &outcomes)) } else { Ok(outcomes) }
+    Ok(outcomes)
 }
 
 /// Stores the messages, and adds them to their transactions. If the outcome is unknown, the problem lists `ids`.
@@ -308,6 +324,7 @@ fn rejected_batch<T>(hub: &Hub, outcomes: &[Result<T, Problem>]) -> Problem {
             Problem::new(code::BATCH_REFUSED, "nothing was stored; `results` has the problem of each message")
         }
     };
+    let problem = problem.with_item_problems(causes.into_iter().cloned().collect());
     match serde_json::to_string(&results).and_then(RawValue::from_string) {
         Ok(results) => problem.results(results),
         Err(_) => problem,
@@ -331,7 +348,7 @@ pub struct BatchView<'a> {
     pub results: Vec<BatchItem<'a>>,
 }
 
-fn batch_response(hub: &Hub, outcomes: &[AcceptOutcome]) -> Response {
+fn batch_response(hub: &Hub, outcomes: Vec<AcceptOutcome>) -> Response {
     let replayed =
         outcomes.iter().filter(|outcome| matches!(outcome, Ok(accepted) if accepted.replayed)).count();
     let accepted = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
@@ -347,6 +364,7 @@ fn batch_response(hub: &Hub, outcomes: &[AcceptOutcome]) -> Response {
     if replayed > 0 && replayed == outcomes.len() {
         mark_replayed(&mut response);
     }
+    response.extensions_mut().insert(ItemProblems(outcomes.into_iter().filter_map(Result::err).collect()));
     response
 }
 

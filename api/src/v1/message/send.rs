@@ -123,8 +123,14 @@ pub(super) async fn send(
         now: hub.clock.now(),
         deadline,
     };
-    let message =
-        admit(&admission, text, context, original).await.inspect_err(|_| hub.metrics.refused.inc())?;
+    let attributed = |mut problem| {
+        admission.attribute(&mut problem, text);
+        problem
+    };
+    let message = admit(&admission, text, context, original)
+        .await
+        .map_err(attributed)
+        .inspect_err(|_| hub.metrics.refused.inc())?;
 
     // Apply the limits: first the load of this node, then the rates of the caller and the target.
     hub.shed(ShedClass::of(message.priority))?;
@@ -132,6 +138,7 @@ pub(super) async fn send(
         wait.map(|seconds| LongPoll::begin(&hub, &change.caller, half_close, seconds)).transpose()?;
     let rate_limits = check_rate_limits(&hub, &change.caller, std::iter::once(&message.target), true)
         .await
+        .map_err(attributed)
         .inspect_err(|_| hub.metrics.refused.inc())?;
 
     if is_dry_run {
@@ -143,7 +150,7 @@ pub(super) async fn send(
     // Store the message. The response shows what is left of the rates, whether that succeeds or not.
     let is_own = change.caller.0.is_service(&message.sender);
     let store = async {
-        let accepted = store_message(&hub, message, &trace, deadline).await?;
+        let accepted = store_message(&hub, message, &trace, deadline).await.map_err(attributed)?;
         original.map_or(Ok(()), |original| original.require_new(accepted.id))?;
         Ok(accepted)
     };

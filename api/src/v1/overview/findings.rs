@@ -47,7 +47,7 @@ pub enum Severity {
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
     /// `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, `outbox`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `access_denied`, `outbox`, `refused`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -59,6 +59,10 @@ pub struct Finding {
     /// The node that it is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
+    /// With `refused`: the error code of the refusals.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(example = "HUB-1103")]
+    pub code: Option<String>,
     /// How many messages it concerns.
     pub messages: u64,
     /// With `data_loss`: the committed transactions that are known to have lost a message. With `unknown_transactions`: at most 100 of these.
@@ -93,6 +97,7 @@ impl Finding {
             severity,
             service: None,
             node: None,
+            code: None,
             messages: 0,
             transactions: Vec::new(),
             since: None,

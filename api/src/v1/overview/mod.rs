@@ -2,6 +2,7 @@
 
 mod access;
 mod findings;
+mod refusals;
 mod shared_limits;
 mod unknown_transactions;
 
@@ -134,6 +135,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         findings.extend(unknown_transactions::finding(&hub, &control.state).await);
     }
     findings.extend(outbox_findings(&current.outboxes, hub.clock.now()));
+    findings.extend(refusals::findings(current.refusals, hub.clock.now()));
     findings.extend(access::findings(&control.state));
     findings.extend(shared_limits::findings(&hub, &control.state));
     for (name, backlog) in &backlogs {

@@ -1,0 +1,112 @@
+//! Decides which responses refuse the work of a service, and whose work that is. Every response passes through here.
+
+mod metrics;
+
+use axum::http::Method;
+use hub_core::error::{Code, code};
+use hub_core::stats::{Recorder, RefusedSender};
+
+pub(crate) use self::metrics::RefusalCollector;
+use crate::extract::{Params, PeerAddr};
+use crate::problem::Problem;
+use crate::request_log::CompletedRequest;
+
+/// The calls that programs make to get work done. Whoever reads something, or gives an operator's command, sees its error.
+const WORK_CALLS: &[(Method, &str)] = &[
+    (Method::POST, "/api/v1/messages"),
+    (Method::POST, "/api/v1/messages/ack"),
+    (Method::POST, "/api/v1/messages/batch"),
+    (Method::POST, "/api/v1/messages/{id}/ack"),
+    (Method::POST, "/api/v1/messages/{id}/confirm"),
+    (Method::POST, "/api/v1/messages/{id}/discard"),
+    (Method::POST, "/api/v1/messages/{id}/extend"),
+    (Method::POST, "/api/v1/messages/{id}/nack"),
+    (Method::POST, "/api/v1/messages/{id}/release"),
+    (Method::POST, "/api/v1/relay-reports"),
+    (Method::POST, "/api/v1/sagas"),
+    (Method::PUT, "/api/v1/schedules/{name}"),
+    (Method::POST, "/api/v1/services/register"),
+    (Method::GET, "/api/v1/services/{name}/check-backs"),
+    (Method::PUT, "/api/v1/services/{name}/instances/{id}/heartbeat"),
+    (Method::POST, "/api/v1/services/{name}/receive"),
+    (Method::PUT, "/api/v1/topics/{name}"),
+    (Method::PUT, "/api/v1/topics/{name}/subscriptions/{service}"),
+    (Method::POST, "/api/v1/transactions"),
+    (Method::POST, "/api/v1/transactions/{id}/commit"),
+    (Method::POST, "/api/v1/transactions/{id}/messages"),
+    (Method::GET, "/api/v1/transactions/{id}/outcome"),
+    (Method::POST, "/api/v1/transactions/{id}/participants"),
+    (Method::POST, "/api/v1/transactions/{id}/prepare"),
+    (Method::POST, "/api/v1/transactions/{id}/renew"),
+    (Method::POST, "/api/v1/transactions/{id}/rollback"),
+];
+
+/// Correct programs get these, too: they say how a race or a vote has ended.
+const EXPECTED_OUTCOMES: &[Code] = &[
+    code::NO_MESSAGE,
+    code::MESSAGE_CONFLICT,
+    code::KEY_IN_PROGRESS,
+    code::REVISION,
+    code::HEARTBEAT_UNKNOWN,
+    code::TRANSACTION_GONE,
+    code::TRANSACTION_NOT_ACTIVE,
+    code::TRANSACTION_VERSION,
+    code::ROLLED_BACK,
+    code::COMMITTED,
+];
+
+/// Counts the refusals of a request to `route`.
+pub(crate) fn count(stats: &Recorder, route: &str, request: &CompletedRequest<'_>) {
+    if request.problems.is_empty() || !is_work(route, request) {
+        return;
+    }
+
+    for problem in request.problems.iter().filter(|problem| is_refusal(problem)) {
+        stats.count_refusal(sender(request, problem), problem.code(), &reason(request, problem));
+    }
+}
+
+fn is_work(route: &str, request: &CompletedRequest<'_>) -> bool {
+    let is_dry_run = || Params::from_uri(request.uri).is_ok_and(|mut params| params.flag("dry_run"));
+    WORK_CALLS.iter().any(|(method, path)| method == request.method && *path == route) && !is_dry_run()
+}
+
+/// Of the hub's own failures, only overload has no finding of its own.
+fn is_refusal(problem: &Problem) -> bool {
+    let code = problem.code();
+    code == code::OVERLOADED || (problem.status().is_client_error() && !EXPECTED_OUTCOMES.contains(&code))
+}
+
+fn sender(request: &CompletedRequest<'_>, problem: &Problem) -> RefusedSender {
+    let Some(caller) = request.caller.filter(|caller| caller.has_any_right()) else {
+        return RefusedSender::Unknown;
+    };
+
+    let service = problem.sender().or(caller.service.as_ref());
+    RefusedSender::Named(service.map_or_else(|| caller.subject.clone(), ToString::to_string))
+}
+
+/// A detail can quote the request. Without a signed token, that would let anyone write into the overview.
+fn reason(request: &CompletedRequest<'_>, problem: &Problem) -> String {
+    match (request.caller, request.origin) {
+        (Some(_), _) => problem.summary(),
+        (None, Some(PeerAddr(from))) => format!("{}, from {from}", problem.title().to_lowercase()),
+        (None, None) => problem.title().to_lowercase(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn each_counted_call_is_a_route_of_the_api() {
+        let document: Value = serde_json::from_str(&crate::document("0.0.0")).unwrap();
+
+        for (method, path) in WORK_CALLS {
+            assert!(document["paths"][path][method.as_str().to_lowercase()].is_object(), "{method} {path}");
+        }
+    }
+}
