@@ -57,6 +57,9 @@ func (c *Client) Request(ctx context.Context, target, messageType string, conten
 		if err != nil {
 			// The hub has the message, so this must match neither ErrNotAccepted nor an unknown outcome.
 			cause := cmp.Or(ctx.Err(), fmt.Errorf("while waiting: %v", err))
+			if why := stored.cause(); why != "" {
+				cause = fmt.Errorf("%w (%s)", cause, why)
+			}
 			return stored.replyError(fmt.Errorf("%w: %w", ErrReplyTimeout, cause))
 		}
 		stored = next
@@ -68,11 +71,19 @@ func (m storedMessage) isOpen() bool {
 	return m.Status == "pending" || m.Status == "delivering" || m.Status == "retrying"
 }
 
+// cause says why the last attempt failed, or else what the message waits for.
+func (m storedMessage) cause() string {
+	if m.TargetReason != "" {
+		return m.ErrorMessage + ": " + m.TargetReason
+	}
+	return cmp.Or(m.ErrorMessage, m.WaitingFor.Explanation)
+}
+
 func (m storedMessage) decodeReply(reply any) error {
 	body := string(m.Reply.Body)
 	switch {
 	case m.Status != "delivered":
-		cause := cmp.Or(body, m.ErrorMessage, "no attempt succeeded")
+		cause := cmp.Or(body, m.cause(), "no attempt succeeded")
 		return m.replyError(fmt.Errorf("it ended as %s: %s", m.Status, cause))
 	case body == "":
 		return m.replyError(errors.New("it was delivered, but its reply was cut off, not JSON, or over 64 KiB"))

@@ -46,7 +46,11 @@ type storedMessage struct {
 	ID           string `json:"id"`
 	Status       string `json:"status"`
 	ErrorMessage string `json:"error_message"`
-	Reply        struct {
+	TargetReason string `json:"target_reason"`
+	WaitingFor   struct {
+		Explanation string `json:"explanation"`
+	} `json:"waiting_for"`
+	Reply struct {
 		Body json.RawMessage `json:"body"`
 	} `json:"reply"`
 }

@@ -62,5 +62,6 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(session::routes())
 }
 
+mod target_reason;
 #[cfg(test)]
 pub(crate) mod tests;

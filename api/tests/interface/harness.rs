@@ -150,6 +150,13 @@ impl TestResponse {
             .unwrap_or_else(|_| panic!("no JSON: {}", String::from_utf8_lossy(&self.bytes)))
     }
 
+    /// The body that a repeat of this send must get.
+    pub fn as_replayed(&self) -> Value {
+        let mut body = self.json();
+        body["replayed"] = json!(true);
+        body
+    }
+
     pub fn text(&self) -> String {
         String::from_utf8(self.bytes.to_vec()).unwrap()
     }

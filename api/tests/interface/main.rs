@@ -60,6 +60,7 @@ mod server;
 mod service_options;
 mod services;
 mod stats;
+mod target_reasons;
 mod teams;
 mod tenants;
 mod timeline;

@@ -277,7 +277,7 @@ async fn idempotency() {
     assert_eq!(first.header("idempotent-replayed"), None);
     let again = rig.call(send("\"k\"", &message())).await.expect(202);
     assert_eq!(again.header("idempotent-replayed"), Some("true"));
-    assert_eq!(again.bytes, first.bytes);
+    assert_eq!(again.json(), first.as_replayed());
     let other = with("content", json!(2));
     rig.call(send("k", &other)).await.expect(422).rejected(code::KEY_REUSED);
     let call = Call::post(SEND).token(&token("shop", &[Scope::MessagesSend])).header("idempotency-key", "k");

@@ -60,7 +60,7 @@ async fn a_message_that_would_now_be_refused_gets_its_first_answer() {
     for ((key, body), first) in sent.zip(&first) {
         let again = send(key, &body).await.expect(202);
         assert_eq!(again.header("idempotent-replayed"), Some("true"));
-        assert_eq!(again.bytes, first.bytes);
+        assert_eq!(again.json(), first.as_replayed());
     }
     let refusals = [(422, code::INVALID_FIELDS), (404, code::UNKNOWN_TARGET), (422, code::TYPE_REFUSED)];
     for (body, (status, code)) in messages().iter().zip(refusals) {

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::harness::{Call, Harness, token};
 
 /// Ends a message with a response of its target.
-fn respond(record: &mut Record, status: Status, outcome: AttemptOutcome, http_status: u16) {
+pub fn respond(record: &mut Record, status: Status, outcome: AttemptOutcome, http_status: u16) {
     record.status = status;
     record.attempts.push(Attempt {
         number: 1,
@@ -41,7 +41,7 @@ async fn a_sender_that_waits_gets_the_reply_and_so_does_its_repeat() {
     assert_eq!(first.json()["status"], "delivered");
     assert_eq!(first.json()["reply"], json!({"status": 201, "body": {"level": 3}}));
     let repeat = harness.send("?wait=30", fields).await.expect(200);
-    assert_eq!((repeat.json(), repeat.header("idempotent-replayed")), (first.json(), Some("true")));
+    assert_eq!((repeat.json(), repeat.header("idempotent-replayed")), (first.as_replayed(), Some("true")));
 
     let path = format!("{}?wait=30", first.header("location").unwrap());
     assert_eq!(harness.call(Call::get(&path).admin()).await.json()["reply"], first.json()["reply"]);

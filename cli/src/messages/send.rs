@@ -126,7 +126,9 @@ fn show_outcome(output: Output, response: &Answer) -> Result<(), Failure> {
     let columns = [
         ("id", "/id"),
         ("status", "/status"),
+        ("why", "/waiting_for/explanation"),
         ("error", "/error_message"),
+        ("target's reason", "/target_reason"),
         ("reply status", "/reply/status"),
         ("reply", "/reply/body"),
     ];

@@ -304,9 +304,11 @@ async fn show(
         return output.raw(&item.get().to_owned().into());
     }
     let at = changed_at(client, message, is_new).await;
-    let MessageView { id, status, target_service, message_type, error_message, .. } = message;
+    let MessageView { id, status, target_service, message_type, error_message, target_reason, .. } = message;
     let error = error_message.as_deref().filter(|_| *status != MessageStatus::Delivered).unwrap_or_default();
-    let line = format!("{at}  {status:<11}  {id}  {target_service}  {message_type}  {error}");
+    let reason = target_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+
+    let line = format!("{at}  {status:<11}  {id}  {target_service}  {message_type}  {error}{reason}");
     output::print(output::printable(&line).replace('\n', " ").trim_end().as_bytes())
 }
 

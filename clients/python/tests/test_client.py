@@ -37,7 +37,7 @@ def test_a_key_names_one_message_whatever_the_order_of_the_options(hub):
 
 
 def test_a_request_without_a_reply_in_time_stays_open(hub, hub_server):
-    with pytest.raises(ReplyTimeoutError) as failure:
+    with pytest.raises(ReplyTimeoutError, match="waits for a consumer of shop") as failure:
         hub.request("shop", "t", 1, timeout=3)
     assert hub.call("GET", f"/messages/{failure.value.message_id}")["status"] == "pending"
     with pytest.raises(TimeoutError, match="shop"):

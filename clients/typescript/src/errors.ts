@@ -96,12 +96,16 @@ export class ReplyTimeoutError extends ReplyError {
   override name = "ReplyTimeoutError";
 
   constructor(outcome: Schemas["MessageOutcomeView"], options?: ErrorOptions) {
-    super(
-      `no reply in time; the hub keeps trying. To see why: message-hub messages get ${outcome.id}`,
-      outcome,
-      options,
-    );
+    const cause = describeCause(outcome);
+    const hint = `To see why: message-hub messages get ${outcome.id}`;
+    super(`no reply in time; the hub keeps trying${cause ? ` (${cause})` : ""}. ${hint}`, outcome, options);
   }
+}
+
+/** Why the last attempt of a request failed, or else what it waits for. */
+export function describeCause(outcome: Schemas["MessageOutcomeView"]): string | undefined {
+  const error = [outcome.error_message, outcome.target_reason].filter(Boolean).join(": ");
+  return error || outcome.waiting_for?.explanation;
 }
 
 /** Whether the hub has responded with this code. */

@@ -1,7 +1,7 @@
 /** Waits for the reply to a message. */
 
 import { warnIfInTransaction } from "./direct-writes.js";
-import { ReplyError, ReplyTimeoutError } from "./errors.js";
+import { describeCause, ReplyError, ReplyTimeoutError } from "./errors.js";
 import { DROPPED_REPLY } from "./outcome.js";
 import type { Schemas } from "./schema.js";
 import { recordMessageId } from "./tracing.js";
@@ -42,7 +42,7 @@ export async function awaitReply(
   recordMessageId(outcome.id);
   const body = outcome.reply?.body;
   if (outcome.status !== "delivered") {
-    const cause = body ? JSON.stringify(body) : (outcome.error_message ?? "no attempt succeeded");
+    const cause = body ? JSON.stringify(body) : (describeCause(outcome) ?? "no attempt succeeded");
     throw new ReplyError(`the request ended as ${outcome.status}: ${cause}`, outcome);
   }
   // A hub before 0.4 passes on what the consumer has recorded for a dropped reply.

@@ -102,6 +102,7 @@ test("a request without a reply in time stays open", async () => {
   const hub = await pullService(server, "slow");
   await assert.rejects(hub.request("slow", "t", 1, { timeoutMs: 3000 }), {
     name: "ReplyTimeoutError",
+    message: /waits for a consumer of slow/,
     messageStatus: "pending",
   });
   await assert.rejects(server.waitUntilIdle({ timeoutMs: 100 }), /slow: 1/);

@@ -292,7 +292,8 @@ impl JobSpec {
         let message = &record.message;
         let at = Self::time_of(self.action, record);
         let error = record.error_message.as_deref().unwrap_or_default();
-        let target_reason = record.target_reason().unwrap_or_default();
+        let target_reason =
+            record.target_reason().filter(|_| record.status == Status::DeadLetter).unwrap_or_default();
         let topic = message.publication().filter(|_| selector.with_copies).map(|(topic, _)| topic);
 
         selector.target.as_ref().is_none_or(|target| *target == message.target || topic == Some(target))

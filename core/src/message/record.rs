@@ -143,10 +143,17 @@ pub struct Record {
 }
 
 impl Record {
-    /// What the target has said in its response to the last attempt of a dead letter. Needs that attempt.
+    /// Whether it is undelivered after an error, so that its last attempt may have a [reason](Self::target_reason).
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.status == Status::DeadLetter
+            || (self.status != Status::Delivered && self.error_message.is_some())
+    }
+
+    /// What the target has said in its response to the last attempt, if that has failed. Needs that attempt.
     #[must_use]
     pub fn target_reason(&self) -> Option<String> {
-        let last = self.attempts.last().filter(|_| self.status == Status::DeadLetter)?;
+        let last = self.attempts.last().filter(|_| self.has_failed())?;
         target_reason::from_response(last.response.as_deref()?)
     }
 

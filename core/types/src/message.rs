@@ -120,7 +120,7 @@ pub struct MessageView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::enums::DeadReason>))]
     pub reason: Option<Cow<'a, str>>,
-    /// What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden.
+    /// What the target said when the last attempt failed, as text. Left out if the contents are hidden.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_reason: Option<String>,
     /// When it became a dead letter.

@@ -10,6 +10,7 @@ use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, NewMessage, Status};
 use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
 use hub_core::time::Timestamp;
+use hub_types::message::WaitingFor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -20,13 +21,13 @@ use crate::problem::Problem;
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// A message that was accepted.
-// The client's type of this name is released, so it cannot get the field `deleted`.
+// The client's type of this name is released, so it cannot get new fields.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct AcceptedView {
     /// Its id.
     #[schema(value_type = String, format = "uuid")]
     pub id: MessageId,
-    /// Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`.
+    /// Its state: `pending` or `held` for a new message, and the present one after a `wait` and for a repeat, unless it is `deleted`.
     #[schema(value_type = crate::enums::MessageStatus)]
     pub status: Status,
     /// When it was accepted.
@@ -40,6 +41,30 @@ pub struct AcceptedView {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub deleted: bool,
+    /// After a `wait`: why the last attempt failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_message: Option<String>,
+    /// After a `wait`: what the target said when the last attempt failed. Needs the scope `messages:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_reason: Option<String>,
+    /// After a `wait` that has timed out: what the message waits for. Needs the scope `messages:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<Box<WaitingFor>>,
+}
+
+impl From<Accepted> for AcceptedView {
+    fn from(Accepted { id, status, created_at, replayed }: Accepted) -> Self {
+        Self {
+            id,
+            status,
+            created_at,
+            replayed,
+            deleted: false,
+            error_message: None,
+            target_reason: None,
+            waiting_for: None,
+        }
+    }
 }
 
 /// The outcome for one message.
@@ -60,8 +85,7 @@ pub(crate) async fn accept(
     let read_error = |error| StoreError::Unknown(format!("a repeated message could not be read: {error}"));
     let mut statuses = statuses.map_err(read_error)?.into_iter();
     let outcomes = results.into_iter().map(|result| {
-        let Accepted { id, status, created_at, replayed } = result?;
-        let accepted = AcceptedView { id, status, created_at, replayed, deleted: false };
+        let accepted = AcceptedView::from(result?);
         if !accepted.replayed {
             return Ok(accepted);
         }

@@ -22,7 +22,7 @@ use super::filter::{READERS, list_query};
 use super::search::{FoundMessages, search};
 use super::view::{CancelledView, message_response, search_response};
 use super::waiting::{HeldBy, explain_expiry, joined_transaction, service_blocker, waiting_for};
-use super::{MessagePage, MessageView};
+use super::{MessagePage, MessageView, WaitingFor};
 use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, HalfClose, Params, message_id};
 use crate::hub::Hub;
@@ -33,6 +33,7 @@ use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
 use crate::v1::stats::LimitedBy;
+use crate::v1::target_reason::load_failed_attempts;
 
 /// How long a message in a final state stays in the shared cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);
@@ -182,24 +183,33 @@ pub(crate) async fn show(
         cache_if_final(hub, &record).await;
     }
 
+    let (held_back_by, waiting_for) = explain_wait(hub, &mut record).await?;
+    message_response(caller, &hub.view.current(), &record, held_back_by, waiting_for, consistency)
+}
+
+/// What holds a message back, and what it waits for. Corrects the time of its next attempt accordingly.
+pub(super) async fn explain_wait(
+    hub: &Hub,
+    record: &mut Record,
+) -> Result<(Option<&'static str>, Option<WaitingFor>), Problem> {
     let planned = record.retry_at.or(record.deliver_at);
-    let held_back_by = held_back_by(hub, &mut record).await;
+    let held_back_by = held_back_by(hub, record).await;
     let state = hub.view.current();
     let now = hub.clock.now();
-    let held_by = if record.status == Status::Held { held_by(hub, &record, &state).await? } else { None };
-    let mut waiting_for = waiting_for(&record, held_by.as_ref(), planned, held_back_by, &state, now);
+    let held_by = if record.status == Status::Held { held_by(hub, record, &state).await? } else { None };
+    let mut waiting_for = waiting_for(record, held_by.as_ref(), planned, held_back_by, &state, now);
     if let Some(wait) = waiting_for.as_mut().filter(|wait| wait.reason == "turn")
-        && let Some(limit) = limited_by(hub, &record, &state).await
+        && let Some(limit) = limited_by(hub, record, &state).await
     {
         wait.explanation = format!("it is due, but {}", limit.explanation);
         wait.action = Some(limit.action);
     }
 
     if let Some(wait) = &mut waiting_for {
-        explain_expiry(&mut record, wait);
+        explain_expiry(record, wait);
     }
-    clear_overdue_attempt_time(&mut record, &state, now);
-    message_response(caller, &state, &record, held_back_by, waiting_for, consistency)
+    clear_overdue_attempt_time(record, &state, now);
+    Ok((held_back_by, waiting_for))
 }
 
 /// What holds a message; `None` if that ended meanwhile. Asks the store only if the control state does not know.
@@ -348,6 +358,7 @@ pub(super) async fn list(
         }
         _ => search(&hub, &query, key).await?,
     };
+    load_failed_attempts(&hub, &mut found.page.items).await.map_err(read_problem)?;
 
     let state = hub.view.current();
     let now = hub.clock.now();

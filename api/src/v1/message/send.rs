@@ -1,7 +1,7 @@
 //! `POST /messages`.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Extension;
 use axum::body::Body;
@@ -18,9 +18,9 @@ use hub_types::message::MessageOutcomeView;
 use serde::Serialize;
 
 use super::original::OriginalMessage;
-use super::read::wait_for_end;
-use super::view::outcome_view;
-use crate::extract::{HalfClose, Params, Trace, idempotency_key, read_body};
+use super::read::{explain_wait, wait_for_end};
+use super::view::EndedView;
+use crate::extract::{Caller, HalfClose, Params, Trace, idempotency_key, read_body};
 use crate::hub::{Hub, record_message_attributes};
 use crate::json;
 use crate::load::ShedClass;
@@ -36,6 +36,9 @@ use crate::v1::control::ChangeRequest;
 /// Extra size of a body, besides content and metadata: for other fields and white space.
 const BODY_SLACK: usize = 64 << 10;
 
+/// How long it may take to find out why a wait has timed out. The caller's own timeout follows soon.
+const PROGRESS_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Send a message
 ///
 /// The answer is sent once the message is on stable storage. With an `Idempotency-Key`, the request can be repeated safely:
@@ -45,7 +48,7 @@ const BODY_SLACK: usize = 64 << 10;
 /// With a `transaction_id`, the message is `held`, and delivered only if that transaction commits.
 ///
 /// With `wait`, the answer is 200 with the target's reply if the message ends, or becomes a dead letter, in that time. Otherwise
-/// it is 202, and the message goes on. A repeat with the same key waits for the same message, and gets 404 if that has
+/// it is 202 with the reason, and the message goes on. A repeat with the same key waits for the same message, and gets 404 if that has
 /// ended and is deleted.
 #[utoipa::path(
     post,
@@ -162,9 +165,9 @@ pub(super) async fn send(
     drop(body);
 
     let response = match (accepted, long_poll) {
-        (Ok(accepted), Some(long_poll)) => {
-            reply_response(&hub, accepted, &long_poll).await.map(|response| long_poll.finish(response))
-        }
+        (Ok(accepted), Some(long_poll)) => reply_response(&hub, &change.caller, accepted, &long_poll)
+            .await
+            .map(|response| long_poll.finish(response)),
         (accepted, _) => accepted.map(|accepted| accepted_response(&accepted)),
     };
     rate_limits.add_headers(response)
@@ -238,7 +241,8 @@ fn store_problem(id: MessageId, error: StoreError) -> Problem {
 /// whose key has outlived its message.
 async fn reply_response(
     hub: &Hub,
-    accepted: AcceptedView,
+    caller: &Caller,
+    mut accepted: AcceptedView,
     long_poll: &LongPoll<'_>,
 ) -> Result<Response, Problem> {
     if accepted.deleted {
@@ -248,23 +252,36 @@ async fn reply_response(
     }
 
     let has_ended = !accepted.status.is_open() || wait_for_end(hub, accepted.id, long_poll).await;
-    if has_ended {
-        let deadline = hub.deadline();
-        // This node has seen the end.
-        match hub.store_call(deadline, hub.store.get(accepted.id, Consistency::Stale, deadline)).await {
-            Ok(Some(record)) if !record.status.is_open() => {
-                return Ok(response(StatusCode::OK, &accepted, &outcome_view(&hub.view.current(), &record)));
-            }
-            // It was deleted or replayed since.
-            Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "the reply to a message could not be read"),
-        }
+    if !has_ended && !caller.is_still_valid(hub) {
+        return Ok(accepted_response(&accepted));
+    }
+
+    let deadline = if has_ended { hub.deadline() } else { hub.clock.instant() + PROGRESS_TIMEOUT };
+    // If the message has ended, this node has seen that.
+    let record = hub.store_call(deadline, hub.store.get(accepted.id, Consistency::Stale, deadline)).await;
+    let record =
+        record.inspect_err(|error| tracing::debug!(%error, "a message could not be read after a wait"));
+    let Ok(Some(mut record)) = record else { return Ok(accepted_response(&accepted)) };
+
+    if !record.status.is_open() {
+        let view = EndedView::new(caller, &hub.view.current(), &record, accepted.replayed);
+        return Ok(response(StatusCode::OK, &accepted, &view));
+    }
+
+    accepted.status = record.status;
+    accepted.error_message = record.error_message.as_deref().map(str::to_owned);
+    accepted.target_reason = caller.target_reason(&record);
+    if caller.can_read_content(&record)
+        && let Some(Ok((_, waiting_for))) =
+            hub.with_deadline(deadline, Box::pin(explain_wait(hub, &mut record))).await
+    {
+        accepted.waiting_for = waiting_for.map(Box::new);
     }
     Ok(accepted_response(&accepted))
 }
 
 fn accepted_response(accepted: &AcceptedView) -> Response {
-    response(StatusCode::ACCEPTED, accepted, &AcceptedView { replayed: false, ..accepted.clone() })
+    response(StatusCode::ACCEPTED, accepted, accepted)
 }
 
 fn response(status: StatusCode, accepted: &AcceptedView, view: &impl Serialize) -> Response {

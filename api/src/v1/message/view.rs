@@ -108,14 +108,27 @@ fn copy_view((subscriber, id): (ServiceName, MessageId)) -> CopyView {
     CopyView { target_service: subscriber.to_string(), id }
 }
 
-/// What became of a message, for its sender.
-pub(super) fn outcome_view(state: &State, record: &Record) -> MessageOutcomeView {
-    MessageOutcomeView {
-        id: record.message.id,
-        status: record.status.into(),
-        created_at: record.message.created_at,
-        reply: record.reply(),
-        error_message: error_message(state, record).map(str::to_owned),
+/// What became of a message, for its sender. The client's type is released, so it cannot get the other fields.
+#[derive(Serialize)]
+pub(super) struct EndedView {
+    #[serde(flatten)]
+    outcome: MessageOutcomeView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target_reason: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    replayed: bool,
+}
+
+impl EndedView {
+    pub(super) fn new(caller: &Caller, state: &State, record: &Record, replayed: bool) -> Self {
+        let outcome = MessageOutcomeView {
+            id: record.message.id,
+            status: record.status.into(),
+            created_at: record.message.created_at,
+            reply: record.reply(),
+            error_message: error_message(state, record).map(str::to_owned),
+        };
+        Self { outcome, target_reason: caller.target_reason(record), replayed }
     }
 }
 

@@ -11,6 +11,7 @@ use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{self, BlockedKeyCount};
 use hub_core::port::{Backlog, BacklogLimits, Check, ClusterStatus, NodeStatus, Readiness, Trouble};
 use hub_core::registry::{CheckKind, DeliveryMode, Health, Instance, Pause, PauseCause, Service};
+use hub_core::saga::Saga;
 use hub_core::schedule::Run;
 use hub_core::stats::{Bottlenecks, Outboxes};
 use hub_core::time::Timestamp;
@@ -385,8 +386,13 @@ fn stuck_transactions_finding(state: &State) -> Option<Finding> {
     Some(Finding { since: Some(first.created_at), ..finding })
 }
 
+/// The oldest first.
+pub(super) fn stuck_sagas(state: &State) -> impl Iterator<Item = &Saga> {
+    state.sagas.open().values().map(AsRef::as_ref).filter(|saga| saga.stuck_reason().is_some())
+}
+
 fn stuck_sagas_finding(state: &State) -> Option<Finding> {
-    let mut stuck = state.sagas.open().values().filter(|saga| saga.stuck_reason().is_some());
+    let mut stuck = stuck_sagas(state);
     let first = stuck.next()?;
     let why = explain_stuck(first)?;
     let (explanation, command) = match stuck.count() {

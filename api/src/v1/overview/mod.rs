@@ -1,12 +1,13 @@
 //! The state of the whole hub at a glance: what is wrong, how much waits, and how much passed in the last hour.
 
 mod access;
+mod failures;
 mod findings;
 mod refusals;
 mod shared_limits;
 mod unknown_transactions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use axum::response::Response;
 use hub_core::access::Scope;
 use hub_core::delivery::status_error_message;
 use hub_core::id::ServiceName;
-use hub_core::message::{Filter, Record, Status};
+use hub_core::message::{Filter, Status};
 use hub_core::port::{Backlog, Check, CheckStatus, ClusterStatus, Consistency, Readiness, StoreError};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -26,7 +27,7 @@ use utoipa_axum::routes;
 pub(super) use self::findings::Severity;
 use self::findings::{
     Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, outbox_findings,
-    retries_finding, sort,
+    sort,
 };
 use super::control::read;
 use crate::current_stats::CurrentStats;
@@ -129,7 +130,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         now: hub.clock.now(),
     });
     find_gone_culprits(&hub, &mut findings).await;
-    findings.extend(retry_findings(&hub, &backlogs, &findings).await);
+    findings.extend(failures::retry_findings(&hub, &caller, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
     if messages.is_some() {
         findings.extend(unknown_transactions::finding(&hub, &control.state).await);
@@ -146,6 +147,12 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     sort(&mut findings);
     let findings_total = findings.len();
     findings.truncate(MAX_FINDINGS);
+    if messages.is_some()
+        && let Err(error) = failures::add_causes(&hub, &caller, &control.state, &mut findings).await
+    {
+        tracing::debug!(%error, "the overview lacks the last errors");
+    }
+
     let view = OverviewView {
         findings,
         findings_total,
@@ -239,42 +246,4 @@ async fn blocked_key_findings(hub: &Hub, backlogs: &BTreeMap<ServiceName, Backlo
         .flatten()
         .filter_map(|count| Some(blocked_keys_finding(count, backlogs.get(&count.target)?, now)))
         .collect()
-}
-
-async fn newest_retry(
-    hub: &Hub,
-    name: &ServiceName,
-    backlog: &Backlog,
-) -> Result<Option<Record>, StoreError> {
-    // The list would read thousands of scheduled messages, and find nothing.
-    if backlog.waiting(hub.store.scheduled(name).await?).count == 0 {
-        return Ok(None);
-    }
-
-    let filter = Filter { target: Some(name.clone()), status: Some(Status::Retrying), ..Filter::default() };
-    Ok(hub.store.list(&filter, None, 1).await?.items.pop())
-}
-
-/// Messages that failed and wait for another attempt, where nothing else was found to hold them up.
-async fn retry_findings(
-    hub: &Hub,
-    backlogs: &BTreeMap<ServiceName, Backlog>,
-    found: &[Finding],
-) -> Vec<Finding> {
-    let explained: BTreeSet<_> =
-        found.iter().filter(|finding| finding.blocks_delivery()).map(|finding| &finding.service).collect();
-    let waiting = backlogs.iter().filter(|(name, backlog)| {
-        backlog.depth > backlog.in_flight && !explained.contains(&Some((*name).clone()))
-    });
-    let mut retries = Vec::new();
-    for (name, backlog) in waiting.take(MAX_RETRYING_SERVICES) {
-        match hub.store_call(hub.deadline(), newest_retry(hub, name, backlog)).await {
-            Ok(last) => retries.extend(last.map(|last| retries_finding(backlog, &last, &hub.view.current()))),
-            Err(error) => {
-                tracing::debug!(%error, "the overview lacks messages that are tried again");
-                break;
-            }
-        }
-    }
-    retries
 }

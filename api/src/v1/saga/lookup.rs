@@ -3,7 +3,7 @@
 //! The control state forgets no saga before the archive has it. So the archive is read after the state that lacks it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -21,6 +21,10 @@ use crate::long_poll::LongPoll;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeResult, set_revision_headers, unexpected_reply};
+use crate::v1::target_reason::append_target_reason;
+
+/// Only for a step that takes longer is its message read, so that a start costs no read of the store.
+const DELAYED_AFTER: Duration = Duration::from_millis(500);
 
 /// A saga, and the state that it was read from.
 pub(super) struct FoundSaga {
@@ -94,14 +98,21 @@ impl FoundSaga {
         }
     }
 
-    pub(super) fn respond(
+    pub(super) async fn respond(
         &self,
         hub: &Hub,
         caller: &Caller,
         status: StatusCode,
     ) -> Result<Response, Problem> {
         let shows_contents = owns(caller, &self.saga) || caller.0.has_scope(Scope::MessagesAdmin);
-        let view = SagaView::new(&self.saga, shows_contents, &hub.view.current(), hub.clock.now())?;
+        let mut view = SagaView::new(&self.saga, shows_contents, &hub.view.current(), hub.clock.now())?;
+
+        let is_delayed = self.saga.stuck_reason().is_some()
+            || hub.clock.now().since(self.saga.updated_at) >= DELAYED_AFTER;
+        if let Some(wait) = view.waiting_for.as_mut().filter(|_| is_delayed) {
+            append_target_reason(hub, caller, self.saga.current.message, &mut wait.explanation).await;
+        }
+
         let mut response = (status, Json(view)).into_response();
         set_revision_headers(hub, response.headers_mut(), self.revision, self.consistency);
         Ok(response)

@@ -56,7 +56,7 @@ pub(super) async fn abort(
     let saga = &found.saga;
     Saga::clone(saga).abort(hub.clock.now())?;
     if saga.ended_at().is_some() {
-        return found.respond(&hub, &change.caller, StatusCode::OK);
+        return found.respond(&hub, &change.caller, StatusCode::OK).await;
     }
     if saga.was_restored {
         change.caller.require(Scope::ClusterAdmin)?;
@@ -142,7 +142,7 @@ pub(super) async fn resolve(
         if !is_done
             && unsent_pivot(&saga).is_some_and(|pivot| step.as_ref().is_none_or(|name| *name == pivot.name))
         {
-            return found.respond(&hub, &change.caller, StatusCode::OK);
+            return found.respond(&hub, &change.caller, StatusCode::OK).await;
         }
 
         let is_meant = step.is_none_or(|name| saga.step().is_some_and(|current| current.name == name));
@@ -210,6 +210,6 @@ async fn propose(
         Err(problem) if problem.code() == code::NO_SAGA => {
             Err(Refused::NotStuck { status: saga.status() }.into())
         }
-        changed => FoundSaga::from_change(changed?)?.respond(hub, &change.caller, StatusCode::OK),
+        changed => FoundSaga::from_change(changed?)?.respond(hub, &change.caller, StatusCode::OK).await,
     }
 }

@@ -44,5 +44,5 @@ pub(super) async fn get(
     let mut found = FoundSaga::by_id(&hub, &caller, &id, consistency).await?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
     found.wait(&hub, &long_poll).await;
-    Ok(long_poll.finish(found.respond(&hub, &caller, StatusCode::OK)?))
+    Ok(long_poll.finish(found.respond(&hub, &caller, StatusCode::OK).await?))
 }

@@ -126,7 +126,7 @@ async fn respond(
 ) -> Result<Response, Problem> {
     found.wait(hub, &long_poll).await;
     let status = if found.saga.ended_at().is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
-    let mut response = found.respond(hub, caller, status)?;
+    let mut response = found.respond(hub, caller, status).await?;
     if let Ok(location) = HeaderValue::from_str(&format!("{PREFIX}/sagas/{}", found.saga.id)) {
         response.headers_mut().insert(LOCATION, location);
     }

@@ -42,7 +42,7 @@ pub(super) struct SagaView<'a> {
     stuck_reason: Option<&'static str>,
     /// What it waits for, until it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
-    waiting_for: Option<WaitingFor>,
+    pub(super) waiting_for: Option<WaitingFor>,
     /// Whether an abort would change its course.
     abortable: bool,
     /// When it started.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use hub_core::error::code;
-use hub_core::message::{Filter, Status};
+use hub_core::message::Filter;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -21,6 +21,7 @@ use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
+use crate::v1::target_reason::load_failed_attempts;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new().routes(routes!(get))
@@ -55,15 +56,7 @@ async fn get(State(hub): State<Arc<Hub>>, caller: Caller, mut params: Params) ->
     // A message that the caller may not see must not lead to its saga or its transaction.
     page.items.retain(|record| caller.can_see(&record.message));
 
-    // The last attempt of a dead letter has the target's reason. `entries` sorts the messages again.
-    let mut dead: Vec<_> = page.items.extract_if(.., |record| record.status == Status::DeadLetter).collect();
-    if !dead.is_empty() {
-        let deadline = hub.deadline();
-        hub.store_call(deadline, hub.store.load_last_attempts(&mut dead, deadline))
-            .await
-            .map_err(read_problem)?;
-    }
-    page.items.extend(dead);
+    load_failed_attempts(&hub, &mut page.items).await.map_err(read_problem)?;
 
     let state = hub.view.current();
     let (sagas, found) = if caller.require_any(&SCOPES).is_ok() {

@@ -277,15 +277,21 @@ class ReplyWait:
         return replace(call, path=f"/messages?wait={wait}", wait=wait, timeout=left + _ACCEPT_TIME)
 
     def timeout_error(self) -> ReplyTimeoutError:
-        hint = f"message-hub messages get {self.outcome['id']}"
-        return ReplyTimeoutError(f"no reply in time; the hub keeps trying. To see why: {hint}", self.outcome)
+        cause = f" ({cause})" if (cause := self._cause()) else ""
+        hint = f"To see why: message-hub messages get {self.outcome['id']}"
+        return ReplyTimeoutError(f"no reply in time; the hub keeps trying{cause}. {hint}", self.outcome)
+
+    def _cause(self) -> str:
+        """Why the last attempt failed, or else what the message waits for."""
+        error = ": ".join(filter(None, map(self.outcome.get, ("error_message", "target_reason"))))
+        return error or str(self.outcome.get("waiting_for", {}).get("explanation", ""))
 
     def reply(self) -> Any:
         if self._is_open():
             raise self.timeout_error()
         status, reply = self.outcome["status"], self.outcome.get("reply", {})
         if status != "delivered":
-            cause = reply.get("body") or self.outcome.get("error_message", "no attempt succeeded")
+            cause = reply.get("body") or self._cause() or "no attempt succeeded"
             raise ReplyError(f"the request ended as {status}: {cause}", self.outcome)
         # A hub before 0.4 passes on what the consumer has recorded for a dropped reply.
         if "body" not in reply or reply["body"] == loads(DROPPED_REPLY):

@@ -1,0 +1,92 @@
+//! Says why deliveries fail, from the newest message that has failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hub_core::control::State;
+use hub_core::id::ServiceName;
+use hub_core::message::{Filter, Record, Status};
+use hub_core::port::{Backlog, StoreError};
+
+use super::MAX_RETRYING_SERVICES;
+use super::findings::{Finding, Severity, retries_finding, stuck_sagas};
+use crate::extract::Caller;
+use crate::hub::Hub;
+use crate::v1::target_reason::append_target_reason;
+
+/// Messages that failed and wait for another attempt, where nothing else was found to hold them up.
+pub(super) async fn retry_findings(
+    hub: &Hub,
+    caller: &Caller,
+    backlogs: &BTreeMap<ServiceName, Backlog>,
+    found: &[Finding],
+) -> Vec<Finding> {
+    let explained: BTreeSet<_> =
+        found.iter().filter(|finding| finding.blocks_delivery()).map(|finding| &finding.service).collect();
+    let waiting = backlogs.iter().filter(|(name, backlog)| {
+        backlog.depth > backlog.in_flight && !explained.contains(&Some((*name).clone()))
+    });
+
+    let mut retries = Vec::new();
+    for (name, backlog) in waiting.take(MAX_RETRYING_SERVICES) {
+        match hub.store_call(hub.deadline(), newest_retry(hub, name, backlog)).await {
+            Ok(Some(last)) => {
+                let mut finding = retries_finding(backlog, &last, &hub.view.current());
+                append_target_reason(hub, caller, last.message.id, &mut finding.explanation).await;
+                retries.push(finding);
+            }
+            Ok(None) => {}
+            Err(error) => {
+                tracing::debug!(%error, "the overview lacks messages that are tried again");
+                break;
+            }
+        }
+    }
+    retries
+}
+
+/// Adds the last error to the first findings about dead letters and open breakers, and the target's reason to a stuck saga.
+pub(super) async fn add_causes(
+    hub: &Hub,
+    caller: &Caller,
+    state: &State,
+    findings: &mut [Finding],
+) -> Result<(), StoreError> {
+    if let Some(finding) = findings.iter_mut().find(|finding| finding.kind == "sagas_stuck")
+        && let Some(saga) = stuck_sagas(state).next()
+    {
+        append_target_reason(hub, caller, saga.current.message, &mut finding.explanation).await;
+    }
+
+    for finding in findings.iter_mut().take(MAX_RETRYING_SERVICES) {
+        let (name, status) = match (&finding.service, &*finding.kind, finding.severity) {
+            (Some(name), "dead_letters", _) => (name, Status::DeadLetter),
+            (Some(name), "circuit_breaker", Severity::Critical) => (name, Status::Retrying),
+            _ => continue,
+        };
+
+        if let Some(last) = hub.store_call(hub.deadline(), newest(hub, name, status)).await?
+            && let Some(error) = &last.error_message
+        {
+            finding.explanation.push_str(&format!("; last error: {error}"));
+            append_target_reason(hub, caller, last.message.id, &mut finding.explanation).await;
+        }
+    }
+    Ok(())
+}
+
+async fn newest_retry(
+    hub: &Hub,
+    name: &ServiceName,
+    backlog: &Backlog,
+) -> Result<Option<Record>, StoreError> {
+    // The list would read thousands of scheduled messages, and find nothing.
+    if backlog.waiting(hub.store.scheduled(name).await?).count == 0 {
+        return Ok(None);
+    }
+    newest(hub, name, Status::Retrying).await
+}
+
+async fn newest(hub: &Hub, target: &ServiceName, status: Status) -> Result<Option<Record>, StoreError> {
+    let filter = Filter { target: Some(target.clone()), status: Some(status), ..Filter::default() };
+    Ok(hub.store.list(&filter, None, 1).await?.items.pop())
+}
