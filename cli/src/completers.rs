@@ -24,7 +24,7 @@ struct Connection {
 
 /// Names of services.
 pub(crate) fn services(prefix: &OsStr) -> Vec<CompletionCandidate> {
-    candidates("/api/v1/services?limit=500", "/items", prefix, "/name", "/status")
+    candidates("/api/v1/services?limit=500", "/items", prefix, "/name", "/delivery/mode")
 }
 
 /// Names of topics.

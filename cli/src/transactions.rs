@@ -210,7 +210,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let output = args.client.output();
     let call = build_call(&args.command)?;
     if let Command::Watch { .. } = &args.command {
-        return ListWatch { path: call.path, columns: LIST }.run(&client, output).await;
+        return ListWatch { path: call.path, show: |output, body| output.page(body, LIST) }
+            .run(&client, output)
+            .await;
     }
     let response = client.send(call).await.map_err(|error| {
         note_transaction_id(&args.command, &error);

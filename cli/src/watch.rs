@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use message_hub_client::{Answer, Call, Client, Error, Problem, push_query};
 
 use super::Failure;
-use super::output::{self, Column, Output};
+use super::output::{self, Output};
 
 /// How long one call waits for a change.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,8 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct ListWatch {
     /// The call, with its filters.
     pub(super) path: String,
-    /// The columns of each item.
-    pub(super) columns: &'static [Column],
+    /// Prints the body of a response.
+    pub(super) show: fn(Output, &Bytes) -> Result<(), Failure>,
 }
 
 impl ListWatch {
@@ -37,7 +38,7 @@ impl ListWatch {
         let long_poll = client.waiting(LONG_POLL_TIMEOUT);
         let mut response = client.send(Call::get(self.path.clone())).await?;
         loop {
-            output.page(&response.body, self.columns)?;
+            (self.show)(output, &response.body)?;
             if output::is_stdout_closed() {
                 return Ok(());
             }
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn later_calls_wait_for_what_is_new() {
-        let watching = ListWatch { path: "/api/v1/services/watch?tag=a".to_owned(), columns: &[] };
+        let watching = ListWatch { path: "/api/v1/services/watch?tag=a".to_owned(), show: |_, _| Ok(()) };
         assert_eq!(watching.path_since(Some(7)), "/api/v1/services/watch?tag=a&index=7&wait=30");
         assert_eq!(watching.path_since(None), "/api/v1/services/watch?tag=a");
     }

@@ -1,13 +1,16 @@
-//! What the nodes know about the present: bottlenecks, polls, outboxes and refusals.
+//! What the nodes know about the present: bottlenecks, polls, attempts, outboxes and refusals.
 
 mod polls;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hub_core::id::ServiceName;
 use hub_core::port::{NodeStatus, PeerQueryError};
 use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, RefusalCount, Report};
+use hub_core::time::Timestamp;
 
 pub(crate) use self::polls::Polls;
 use crate::hub::Hub;
@@ -21,6 +24,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct CurrentStats {
     pub(crate) bottlenecks: Bottlenecks,
     pub(crate) polls: Polls,
+    pub(crate) last_deliveries: HashMap<ServiceName, Timestamp>,
+    pub(crate) last_failures: HashMap<ServiceName, Timestamp>,
     pub(crate) outboxes: Outboxes,
     pub(crate) refusals: Vec<RefusalCount>,
 }
@@ -40,7 +45,16 @@ impl CurrentStats {
         for report in reports.into_iter().flatten() {
             merged.merge(report.traffic);
         }
-        Self { bottlenecks: merged.bottlenecks, polls, outboxes, refusals }
+
+        let to_time = |(service, age)| (service, now.minus(age));
+        Self {
+            bottlenecks: merged.bottlenecks,
+            polls,
+            last_deliveries: merged.delivery_ages.into_iter().map(to_time).collect(),
+            last_failures: merged.failure_ages.into_iter().map(to_time).collect(),
+            outboxes,
+            refusals,
+        }
     }
 
     /// For routes that programs call often.

@@ -57,6 +57,11 @@ impl Polls {
         self.known_since = self.known_since.max(self.now.minus(age));
     }
 
+    /// When a consumer of the service last began a poll.
+    pub(crate) fn last(&self, service: &ServiceName) -> Option<Timestamp> {
+        self.last.get(service).copied()
+    }
+
     /// Whether a consumer of the service has just polled.
     pub(crate) fn is_polled(&self, service: &ServiceName) -> bool {
         self.last.get(service).is_some_and(|last| self.now.since(*last) <= MAX_POLL_GAP)

@@ -31,6 +31,7 @@ mod fake_transactions;
 mod fakes;
 mod generators;
 mod harness;
+mod health_evidence;
 mod held_messages;
 mod hidden_headers;
 mod issuers;

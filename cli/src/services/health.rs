@@ -22,6 +22,10 @@ const BREAKERS: &str = "/api/v1/circuit-breakers";
 const HEALTH: &[Column] = &[
     ("service", "/service"),
     ("status", "/status"),
+    ("circuit breaker", "/breaker"),
+    ("last delivery", "/last_delivery_at"),
+    ("last failure", "/last_failure_at"),
+    ("last poll", "/last_poll_at"),
     ("protected", "/protected"),
     ("paused", "/paused"),
     ("paused because", "/pause/reason"),
@@ -43,6 +47,11 @@ const CHECKS: &[Column] = &[
     ("LEFT ALONE UNTIL", "/resting/until"),
     ("WHY", "/resting/reason"),
 ];
+
+const ROUTE: &[Column] = &[("service", "/service"), ("protected", "/protected")];
+
+const ROUTES: &[Column] =
+    &[("INSTANCE", "/id"), ("URL", "/url"), ("WEIGHT", "/weight"), ("HEALTH", "/health")];
 
 const LIST: &[Column] = &[
     ("SERVICE", "/service"),
@@ -71,12 +80,21 @@ pub(super) async fn show_one(
         join(fetch_optional(client, service_path(name, "")), fetch_optional(client, breaker)).await;
     set(&mut health, "health_check", service.get("health_check").cloned());
     mark_unchecked(&mut health);
+
+    // An empty field is left out, but here its absence is what the reader needs to see.
+    let is_pulled = service["delivery"]["mode"] == "pull";
+    for field in std::iter::once("last_delivery_at").chain(is_pulled.then_some("last_poll_at")) {
+        if health.get(field).is_none() {
+            set(&mut health, field, Some("none known".into()));
+        }
+    }
+
     for instance in items(&mut health, "/instances").filter(|instance| instance.get("resting").is_none()) {
         set(instance, "resting", breaker_block_reason(&breaker));
     }
     show_with_list(output, &health.to_string().into(), HEALTH, "/instances", CHECKS)?;
 
-    if service["delivery"]["mode"] == "pull" {
+    if is_pulled {
         note_why_waiting(client, name).await;
     }
     Ok(())
@@ -117,9 +135,7 @@ pub(super) async fn show_list(
     let breakers = fetch_optional(client, path).await;
     let breakers = breakers.get("items").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     for service in items(&mut page, "/items") {
-        if service.get("checked") == Some(&Value::Bool(false)) {
-            relabel(service.get_mut("status"));
-        }
+        mark_unchecked(service);
         let breaker = breakers.iter().find(|breaker| breaker.get("service") == service.get("service"));
         let why = service.pointer("/pause/reason").cloned();
         let why = why.or_else(|| breaker.and_then(breaker_block_reason)?.get("reason").cloned());
@@ -130,10 +146,40 @@ pub(super) async fn show_list(
 
 /// A service for a table: says `not checked` if it has no health check. The hub calls it passing until deliveries fail.
 pub(super) fn mark_unchecked(service: &mut Value) {
-    if service.pointer("/health_check/kind").and_then(Value::as_str) == Some("none") {
+    if service["checked"] == false || service["health_check"]["kind"] == "none" {
         relabel(service.get_mut("status"));
         items(service, "/instances").for_each(|instance| relabel(instance.get_mut("health")));
     }
+}
+
+/// A response with a service, or with a page of them. Only a table says `not checked`: programs rely on `passing`.
+pub(super) fn for_output(output: Output, body: &Bytes) -> Result<Bytes, Failure> {
+    if !output.is_table() {
+        return Ok(body.clone());
+    }
+
+    let mut document = output::parse(body)?;
+    mark_unchecked(&mut document);
+    items(&mut document, "/items").for_each(mark_unchecked);
+    Ok(document.to_string().into())
+}
+
+/// Shows the routes of a service. They do not say whether it has a health check.
+pub(super) async fn show_routes(
+    client: &Client,
+    output: Output,
+    name: &ServiceName,
+    body: &Bytes,
+) -> Result<(), Failure> {
+    if !output.is_table() {
+        return output.raw(body);
+    }
+
+    let mut routes = output::parse(body)?;
+    let service = fetch_optional(client, service_path(name, "")).await;
+    set(&mut routes, "health_check", service.get("health_check").cloned());
+    mark_unchecked(&mut routes);
+    show_with_list(output, &routes.to_string().into(), ROUTE, "/instances", ROUTES)
 }
 
 fn relabel(health: Option<&mut Value>) {

@@ -116,7 +116,7 @@ impl Watch {
                 push_query(&mut path, name, value);
             }
         }
-        ListWatch { path, columns: LIST }
+        ListWatch { path, show: show_page }
     }
 }
 
@@ -192,11 +192,6 @@ const INSTANCES: &[Column] = &[
     ("MAINTENANCE", "/maintenance"),
 ];
 
-const ROUTE: &[Column] = &[("service", "/service"), ("protected", "/protected")];
-
-const ROUTES: &[Column] =
-    &[("INSTANCE", "/id"), ("URL", "/url"), ("WEIGHT", "/weight"), ("HEALTH", "/health")];
-
 const BACKLOG: &[Column] = &[
     ("service", "/service"),
     ("open", "/depth"),
@@ -240,7 +235,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let call = build_call(&args.command)?;
     let response = client.send(call).await?;
     match &args.command {
-        Command::List { .. } => output.page(&response.body, LIST),
+        Command::List { .. } => show_page(output, &response.body),
         // Handled above.
         Command::Register(_) | Command::Limit(_) | Command::Watch(_) => Ok(()),
         Command::Get(_) if output.is_table() => {
@@ -256,7 +251,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Health { name: Some(name), .. } => {
             health::show_one(&client, output, name, &response.body).await
         }
-        Command::Routes(_) => show_with_list(output, &response.body, ROUTE, "/instances", ROUTES),
+        Command::Routes(service) => health::show_routes(&client, output, &service.name, &response.body).await,
         Command::Test(service) => probe::show(&client, output, &service.name, &response).await,
         Command::Backlog(service) => show_backlog(&client, output, &service.name, &response.body).await,
         Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
@@ -282,12 +277,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
+fn show_page(output: Output, body: &Bytes) -> Result<(), Failure> {
+    output.page(&health::for_output(output, body)?, LIST)
+}
+
 /// Says in one line what has changed. Programs and scripts get the whole service.
 fn show_change(output: Output, body: &Bytes, summary: &str) -> Result<(), Failure> {
     if output.is_table() {
         output::note(summary);
     }
-    if output.is_on_screen() { Ok(()) } else { output.item(body, ITEM) }
+    if output.is_on_screen() { Ok(()) } else { output.item(&health::for_output(output, body)?, ITEM) }
 }
 
 fn show_with_list(

@@ -2,6 +2,7 @@
 
 mod counts;
 mod history;
+mod last_seen;
 mod outboxes;
 mod recorder;
 mod refusals;

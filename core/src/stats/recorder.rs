@@ -1,6 +1,5 @@
 //! Takes the counts of all parts of a node.
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -8,6 +7,7 @@ use hub_types::relay::RelayReportInput;
 use parking_lot::Mutex;
 
 use super::history::History;
+use super::last_seen::LastSeen;
 use super::outboxes::RelayReports;
 use super::refusals::RefusalTable;
 use super::{Bottlenecks, Concurrency, Counts, Flow, Query, RefusalCount, RefusedSender, Report};
@@ -19,9 +19,6 @@ use crate::id::ServiceName;
 use crate::message::NewMessage;
 use crate::port::{AcceptMode, AcceptRefusal, Accepted, Backlog, Clock, MessageStore, StoreError};
 
-/// Most services whose last poll is kept. Only names that come and go can reach it.
-const MAX_POLLED_SERVICES: usize = 10_000;
-
 type DenialListener = Box<dyn Fn(&Denial) + Send + Sync>;
 
 /// The statistics of this node. Clones share them.
@@ -30,7 +27,9 @@ pub struct Recorder {
     clock: Arc<dyn Clock>,
     started: Instant,
     history: Arc<Mutex<History>>,
-    last_polls: Arc<Mutex<HashMap<ServiceName, Instant>>>,
+    last_polls: Arc<LastSeen>,
+    last_deliveries: Arc<LastSeen>,
+    last_failures: Arc<LastSeen>,
     bottlenecks: Arc<Mutex<Bottlenecks>>,
     relays: Arc<Mutex<RelayReports>>,
     refusals: Arc<Mutex<RefusalTable>>,
@@ -46,6 +45,8 @@ impl Recorder {
             clock,
             history: Arc::default(),
             last_polls: Arc::default(),
+            last_deliveries: Arc::default(),
+            last_failures: Arc::default(),
             bottlenecks: Arc::default(),
             relays: Arc::default(),
             refusals: Arc::default(),
@@ -82,25 +83,18 @@ impl Recorder {
 
     /// Counts an attempt that has ended.
     pub fn count_attempt(&self, flow: &Flow, outcome: AttemptOutcome, took: Option<Duration>) {
-        let counts = Counts::one_attempt(outcome == AttemptOutcome::Delivered, took);
+        let is_delivered = outcome == AttemptOutcome::Delivered;
+        let last = if is_delivered { &self.last_deliveries } else { &self.last_failures };
+        last.note(&flow.target, self.clock.instant());
+
+        let counts = Counts::one_attempt(is_delivered, took);
         let now = self.clock.now();
         self.history.lock().count(flow, &counts, now);
     }
 
     /// Notes that a consumer of this service asks for messages.
     pub fn note_poll(&self, service: &ServiceName) {
-        let now = self.clock.instant();
-        let mut polls = self.last_polls.lock();
-        if let Some(last) = polls.get_mut(service) {
-            *last = now;
-            return;
-        }
-
-        if polls.len() >= MAX_POLLED_SERVICES {
-            let oldest = polls.values().min().copied();
-            polls.retain(|_, last| Some(*last) != oldest);
-        }
-        polls.insert(service.clone(), now);
+        self.last_polls.note(service, self.clock.instant());
     }
 
     /// Keeps the report of one of this service's relays.
@@ -163,20 +157,17 @@ impl Recorder {
     #[must_use]
     pub fn report(&self, query: &Query) -> Report {
         let history = if query.without_traffic { History::default() } else { self.history.lock().clone() };
-        let relays = Some(self.relays.lock().aged(self.clock.instant()));
+        let now = self.clock.instant();
+        let relays = Some(self.relays.lock().aged(now));
         let bottlenecks = self.bottlenecks.lock().clone();
         Report {
-            poll_ages: Some(self.poll_ages()),
+            poll_ages: Some(self.last_polls.ages(now)),
+            delivery_ages: self.last_deliveries.ages(now),
+            failure_ages: self.last_failures.ages(now),
             bottlenecks,
             relays,
             refusals: self.refusals(),
             ..history.report(query, self.clock.now())
         }
-    }
-
-    fn poll_ages(&self) -> HashMap<ServiceName, Duration> {
-        let now = self.clock.instant();
-        let polls = self.last_polls.lock();
-        polls.iter().map(|(service, last)| (service.clone(), now.saturating_duration_since(*last))).collect()
     }
 }

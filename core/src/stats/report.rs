@@ -177,6 +177,12 @@ pub struct Report {
     /// It says something only with the node's uptime, so [`Self::merge`] ignores it.
     #[serde(default)]
     pub poll_ages: Option<HashMap<ServiceName, Duration>>,
+    /// How long ago an attempt for each service last succeeded, whatever the period. Nodes of version 0.5 leave it out.
+    #[serde(default)]
+    pub delivery_ages: HashMap<ServiceName, Duration>,
+    /// The same for the attempts that failed.
+    #[serde(default)]
+    pub failure_ages: HashMap<ServiceName, Duration>,
     /// What limits each service with waiting messages, whatever the period. Nodes of version 0.4 leave it out.
     #[serde(default)]
     pub bottlenecks: Bottlenecks,
@@ -235,7 +241,16 @@ impl Report {
         for (denial, count) in other.denials {
             *self.denials.entry(denial).or_default() += count;
         }
+        keep_newest(&mut self.delivery_ages, other.delivery_ages);
+        keep_newest(&mut self.failure_ages, other.failure_ages);
         self.is_truncated |= other.is_truncated;
+    }
+}
+
+fn keep_newest(ages: &mut HashMap<ServiceName, Duration>, others: HashMap<ServiceName, Duration>) {
+    for (service, age) in others {
+        let own = ages.entry(service).or_insert(age);
+        *own = age.min(*own);
     }
 }
 

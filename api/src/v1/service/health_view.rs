@@ -14,6 +14,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::last_checks::LastChecks;
+use crate::current_stats::CurrentStats;
+use crate::v1::circuit_breaker::EffectiveState;
 
 /// Health of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -161,6 +163,24 @@ pub struct ServiceHealth {
     pub service: String,
     /// Its health.
     pub status: ServiceStatus,
+    /// Whether it has a health check. If not, `passing` says only that its circuit breaker has not opened. Absent before 0.6.
+    #[schema(required = false)]
+    pub checked: bool,
+    /// The state of its circuit breaker. Only a service that the hub pushes to has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub breaker: Option<EffectiveState>,
+    /// When an attempt last succeeded; absent if no running node remembers one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_delivery_at: Option<Timestamp>,
+    /// When an attempt last failed; absent if no running node remembers one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_failure_at: Option<Timestamp>,
+    /// When a consumer last asked for messages; absent if no running node remembers that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_poll_at: Option<Timestamp>,
     /// Whether so few instances look healthy that all are used, except those under maintenance.
     pub protected: bool,
     /// Deliveries are paused.
@@ -251,6 +271,8 @@ impl ServiceHealth {
         (service, state): (&Service, &control::State),
         checks: &LastChecks,
         resting: &BTreeMap<InstanceId, Cooldown>,
+        stats: &CurrentStats,
+        now: Timestamp,
     ) -> Self {
         let health = |instance: &Instance| {
             let report = checks.report(&instance.id);
@@ -266,9 +288,21 @@ impl ServiceHealth {
                 resting: resting.get(&instance.id).map(InstanceRest::from),
             }
         };
+
+        let name = &service.name;
+        let breaker =
+            state.breakers.get(name).map_or(EffectiveState::Closed, |record| EffectiveState::of(record, now));
+        // An earlier service may have had the same name.
+        let is_own = |at: &Timestamp| *at >= service.created_at;
+
         Self {
-            service: service.name.to_string(),
+            service: name.to_string(),
             status: ServiceStatus::of(service, state),
+            checked: service.health_check.kind != CheckKind::None,
+            breaker: service.is_pushed().then_some(breaker),
+            last_delivery_at: stats.last_deliveries.get(name).copied().filter(is_own),
+            last_failure_at: stats.last_failures.get(name).copied().filter(is_own),
+            last_poll_at: stats.polls.last(name).filter(is_own),
             protected: service.is_protected(),
             paused: service.paused,
             pause: service.pause.as_ref().map(ServicePause::from),

@@ -16,6 +16,7 @@ use hub_core::registry::{CheckKind, Service};
 use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, ServiceStatus};
 use super::last_checks::LastChecks;
 use super::view::{BacklogView, RoutesView, ServicePage, ServiceView};
+use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
 use crate::middleware::SkipNotModified;
@@ -201,9 +202,18 @@ pub(super) async fn health(
     params: Params,
 ) -> Result<Response, Problem> {
     let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
-    let (resting, checks) =
-        tokio::join!(ejected_instances(&hub, &service.name), LastChecks::fetch(&hub, &service.name));
-    let view = ServiceHealth::new((&service, &control_read.state), &checks, &resting.instances);
+    let (resting, checks, stats) = tokio::join!(
+        ejected_instances(&hub, &service.name),
+        LastChecks::fetch(&hub, &service.name),
+        CurrentStats::cached(&hub)
+    );
+    let view = ServiceHealth::new(
+        (&service, &control_read.state),
+        &checks,
+        &resting.instances,
+        &stats,
+        hub.clock.now(),
+    );
     Ok(control_read.respond(&hub, Json(view)))
 }
 
