@@ -390,6 +390,13 @@ async fn others_find_the_breakers_in_the_database() -> anyhow::Result<()> {
         })
         .await
     };
+
+    // A breaker that has never changed has a row, too, for as long as its service is registered.
+    http.register(&nodes[0].url, "idle", &receiver).await?;
+    shows("idle closed 0").await?;
+    http.call(hyper::Method::DELETE, &format!("{}/api/v1/services/idle", nodes[0].url), None).await?;
+    shows("").await?;
+
     let mut epochs = Vec::new();
     for service in ["one", "two"] {
         http.register(&nodes[0].url, service, &receiver).await?;

@@ -56,6 +56,17 @@ pub trait Projection: Send + Sync + 'static {
     ) -> Result<bool, ProjectionError>;
 }
 
+/// Each service that the hub pushes to has a breaker, as in the API. The state has a record only of those that have changed.
+fn has_breaker(state: &State, name: &ServiceName) -> bool {
+    state.breakers.contains_key(name) || state.services.get(name).is_some_and(|service| service.is_pushed())
+}
+
+fn services_with_breaker(state: &State) -> impl Iterator<Item = &ServiceName> {
+    let unchanged =
+        state.services.keys().filter(|name| !state.breakers.contains_key(*name) && has_breaker(state, name));
+    state.breakers.keys().chain(unchanged)
+}
+
 /// The projection of breakers.
 pub struct BreakerRows(pub Arc<dyn BreakerProjection>);
 
@@ -67,7 +78,7 @@ impl Projection for BreakerRows {
     const NAME: &'static str = "breakers";
     const MIN_WRITE_INTERVAL: Duration = Duration::ZERO;
 
-    /// Breakers whose record changed, or whose default settings changed.
+    /// Breakers that are new, or whose record or default settings changed.
     fn changed(before: Option<&State>, now: &State) -> Vec<BreakerSnapshot> {
         let is_same = |before: &State| {
             before.breakers.ptr_eq(&now.breakers)
@@ -77,14 +88,24 @@ impl Projection for BreakerRows {
         if before.is_some_and(is_same) {
             return Vec::new();
         }
+
         let mut rows = Vec::new();
-        for (service, record) in &now.breakers {
+        for service in services_with_breaker(now) {
             let base = now.base_breaker_config(service);
-            let old = before.filter(|before| before.base_breaker_config(service) == base);
-            let old = old.and_then(|before| before.breakers.get(service));
-            if old.is_none_or(|old| !Arc::ptr_eq(old, record)) {
-                let config = record.settings(base);
-                rows.push(BreakerSnapshot { service: service.clone(), record: Arc::clone(record), config });
+            let record = now.breakers.get(service);
+            let is_unchanged = before.is_some_and(|before| {
+                has_breaker(before, service)
+                    && before.base_breaker_config(service) == base
+                    && before.breakers.get(service).map(Arc::as_ptr) == record.map(Arc::as_ptr)
+            });
+
+            if !is_unchanged {
+                let record = record.cloned().unwrap_or_default();
+                rows.push(BreakerSnapshot {
+                    service: service.clone(),
+                    config: record.settings(base),
+                    record,
+                });
             }
         }
         rows
@@ -92,14 +113,14 @@ impl Projection for BreakerRows {
 
     fn retained_keys(before: Option<&State>, now: &State) -> Option<Vec<ServiceName>> {
         let has_removals = |before: &State| {
-            !before.breakers.ptr_eq(&now.breakers)
-                && before.breakers.keys().any(|service| !now.breakers.contains_key(service))
+            !(before.breakers.ptr_eq(&now.breakers) && before.services.ptr_eq(&now.services))
+                && services_with_breaker(before).any(|service| !has_breaker(now, service))
         };
-        before.is_none_or(has_removals).then(|| now.breakers.keys().cloned().collect())
+        before.is_none_or(has_removals).then(|| services_with_breaker(now).cloned().collect())
     }
 
     fn count(state: &State) -> usize {
-        state.breakers.len()
+        services_with_breaker(state).count()
     }
 
     async fn write(
