@@ -14,6 +14,7 @@ use crate::type_config::{C, LogId, Metrics};
 #[derive(Debug)]
 pub(crate) struct GroupMetrics {
     pub(crate) leader_changes: IntCounter,
+    pub(crate) failovers: IntCounter,
     pub(crate) waiting: IntGauge,
     pub(crate) entry_commands: Histogram,
     pub(crate) apply_batch: Histogram,
@@ -65,6 +66,10 @@ impl GroupMetrics {
             || vec![0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
         Ok(Self {
             leader_changes: make.counter("leader_changes_total", "Leader changes seen by this node")?,
+            failovers: make.counter(
+                "failovers_total",
+                "Elections that this node has won without a leadership transfer",
+            )?,
             waiting: make
                 .gauge("proposals_waiting", "Writes proposed by this node that still wait for a result")?,
             entry_commands: make.histogram("entry_commands", "Commands per log entry", sizes())?,

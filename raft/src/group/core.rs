@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::batcher::Batcher;
 use super::check_quorum;
 use super::fast_failover;
+use super::leader_changes::LeaderHistory;
 use super::leadership::{self, LeaderContact};
 use super::log_purge;
 use super::log_regression_guard;
@@ -47,6 +48,7 @@ pub(crate) struct Core<M: StateMachine> {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) applied: AppliedReceiver,
     pub(super) leader_contact: Arc<LeaderContact>,
+    pub(super) leader_history: Mutex<LeaderHistory>,
     pub(super) readable_kinds: ReadableKinds,
     pub(super) limiter: Arc<ProposalLimiter>,
     pub(super) queue: mpsc::UnboundedSender<QueueItem<M::Command>>,
@@ -154,6 +156,7 @@ impl<M: StateMachine> Group<M> {
             clock: Arc::clone(&transport.inner.clock),
             stamper,
             leadership: leadership_rx,
+            leader_history: Mutex::default(),
             leader_contact: Arc::new(LeaderContact::new(transport.inner.clock.instant())),
             applied,
             readable_kinds: ReadableKinds::default(),

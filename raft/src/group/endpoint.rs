@@ -199,6 +199,7 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
     async fn transfer(&self, request: TransferLeaderRequest<C>) -> Result<TransferLeaderResponse<C>, Status> {
         // The next leader stands for election only once its log ends there.
         self.vote_hold.check_candidate(request.last_log_id().copied())?;
+        self.leader_history.lock().note_transfer(request.from_leader().leader_id().term);
         self.raft.handle_transfer_leader(request).await.map_err(fatal_status)
     }
 

@@ -251,14 +251,11 @@ fn publish_leadership<M: StateMachine>(
     reported: &watch::Sender<Leadership>,
     now: Leadership,
 ) {
-    let changed = reported.send_if_modified(|current| {
-        let changed = *current != now;
-        if changed && current.leader != now.leader {
-            core.metrics.leader_changes.inc();
-        }
-        *current = now;
-        changed
-    });
+    let change = core.leader_history.lock().observe(now, core.transport.node());
+    core.metrics.leader_changes.inc_by(change.is_new_leader.into());
+    core.metrics.failovers.inc_by(change.is_failover.into());
+
+    let changed = reported.send_if_modified(|current| std::mem::replace(current, now) != now);
     if changed {
         tracing::debug!(group = %core.options.name, ?now, "leadership");
     }

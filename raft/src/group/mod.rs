@@ -7,6 +7,7 @@ mod core;
 mod endpoint;
 mod fast_failover;
 mod forward;
+mod leader_changes;
 mod leadership;
 mod log_purge;
 mod log_regression_guard;

@@ -53,6 +53,10 @@ impl<M: StateMachine> Core<M> {
         if candidates.is_empty() {
             return Err(ClusterError::Unsafe("there is no other voter".to_owned()));
         }
+
+        let term = self.current_leadership().term;
+        self.leader_history.lock().note_transfer(term);
+
         let mut leadership = self.leadership.clone();
         for candidate in candidates.iter().cycle() {
             let now = self.clock.instant();
