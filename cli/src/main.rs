@@ -12,7 +12,6 @@ mod bench_job;
 mod breakers;
 mod bridge;
 mod bulk;
-mod canonical_json;
 mod certs;
 mod cluster;
 mod cluster_status;

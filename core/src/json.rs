@@ -127,6 +127,14 @@ pub fn scan_first(text: &str, limit: usize, max_members: usize) -> Result<JsonSh
     }
 }
 
+/// The bytes of the string, number or literal with which the text begins.
+pub(crate) fn scalar_length(text: &str) -> Result<usize, JsonError> {
+    let mut scanner =
+        Scanner { bytes: text.as_bytes(), position: 0, open: Vec::new(), limit: 0, max_depth: 0 };
+    scanner.value()?;
+    Ok(scanner.position)
+}
+
 fn trimmed_end(text: &str, range: Range<usize>) -> usize {
     text.get(range.clone()).map_or(range.end, |value| range.start + value.trim_end().len())
 }

@@ -5,6 +5,7 @@
 pub mod access;
 pub mod audit;
 pub mod breaker;
+pub mod canonical_json;
 pub mod codec;
 pub mod concurrency;
 pub mod control;

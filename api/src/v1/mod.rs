@@ -62,6 +62,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(session::routes())
 }
 
+mod request_hash;
 mod target_reason;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -210,7 +210,7 @@ impl MessageStore for FakeStore {
         let first = |key: &IdempotencyKey| known.get(&(key.caller.clone(), key.key.clone()));
         Ok(keys
             .iter()
-            .map(|key| KeyUse::of(key, first(key).map(|(fingerprint, _)| fingerprint.0.as_slice())))
+            .map(|key| KeyUse::of(key, first(key).map(|(fingerprint, first)| (first.id, *fingerprint))))
             .collect())
     }
 

@@ -51,6 +51,7 @@ mod provider;
 mod rates;
 mod refusals;
 mod repeats;
+mod repeats_by_value;
 mod replies;
 mod reregistration;
 mod revocations;

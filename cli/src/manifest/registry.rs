@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hub_core::access::AccessRule;
+use hub_core::canonical_json::canonical;
 use hub_core::delivery::RetryPolicy;
 use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 use super::Fields;
 use super::file::SubscriptionFilters;
 use crate::access::read_rules;
-use crate::canonical_json::canonical;
 use crate::output;
 use crate::pages::read_all;
 

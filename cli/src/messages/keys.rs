@@ -4,8 +4,7 @@
 use std::collections::HashMap;
 
 use aws_lc_rs::digest::{Digest, SHA256, digest};
-
-use crate::canonical_json::canonical;
+use hub_core::canonical_json::canonical_with_unix_line_ends;
 
 /// Rows and columns of the counters of version 0.2.
 const SKETCH_ROWS: usize = 4;
@@ -36,7 +35,7 @@ impl KeyDeriver {
     }
 
     pub(super) fn derive(&mut self, message: &str) -> DerivedKeys {
-        let hash = prefix(&self.hash(&canonical(message)));
+        let hash = prefix(&self.hash(&canonical_with_unix_line_ends(message)));
         let before = *self.seen.entry(hash).and_modify(|count| *count = count.saturating_add(1)).or_default();
         DerivedKeys {
             current: format!("{:032x}.{before}", u128::from_be_bytes(hash)),

@@ -12,6 +12,7 @@ mod extras;
 mod filter;
 mod new_message;
 mod record;
+mod repeat;
 mod reply;
 mod state;
 mod summary;

@@ -11,7 +11,9 @@ use crate::control::ArchiveRow;
 use crate::delivery::DeadReason;
 use crate::fairness::FlowSample;
 use crate::id::{MessageId, ServiceName};
-use crate::message::{Attempt, Cursor, DeadGroups, Filter, IdempotencyKey, NewMessage, Page, Record, Status};
+use crate::message::{
+    Attempt, Cursor, DeadGroups, Filter, Fingerprint, IdempotencyKey, NewMessage, Page, Record, Status,
+};
 use crate::time::Timestamp;
 
 /// Why a store operation failed.
@@ -65,18 +67,18 @@ pub enum KeyUse {
     Unused,
     /// A message with the same body. [`MessageStore::accept`] gives the first answer again, for at least another minute.
     SameBody,
-    /// A message with another body.
-    OtherBody,
+    /// This message, whose body had this other fingerprint.
+    OtherBody(MessageId, Fingerprint),
 }
 
 impl KeyUse {
-    /// Compares a key with the fingerprint that is stored for it.
+    /// Compares a key with the message and the fingerprint that are stored for it.
     #[must_use]
-    pub fn of(key: &IdempotencyKey, stored: Option<&[u8]>) -> Self {
+    pub fn of(key: &IdempotencyKey, stored: Option<(MessageId, Fingerprint)>) -> Self {
         match stored {
             None => Self::Unused,
-            Some(fingerprint) if fingerprint == key.fingerprint.0 => Self::SameBody,
-            Some(_) => Self::OtherBody,
+            Some((_, fingerprint)) if fingerprint == key.fingerprint => Self::SameBody,
+            Some((first, fingerprint)) => Self::OtherBody(first, fingerprint),
         }
     }
 }

@@ -82,7 +82,7 @@ pub(super) async fn knows_keys_for_a_day(harness: &Harness) -> CaseResult {
     let repeats = harness.store.find_repeats(&keys, harness.deadline()).await?;
     ensure_eq!(
         repeats,
-        [KeyUse::SameBody, KeyUse::OtherBody, KeyUse::Unused],
+        [KeyUse::SameBody, KeyUse::OtherBody(first.id, Fingerprint([1; 16])), KeyUse::Unused],
         "repeats: the same body, another one, another caller"
     );
     harness.accept(stranger).await?;

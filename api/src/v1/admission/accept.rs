@@ -14,6 +14,7 @@ use hub_types::message::WaitingFor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::repeat::store_or_replay;
 use crate::hub::Hub;
 use crate::problem::Problem;
 
@@ -78,7 +79,7 @@ pub(crate) async fn accept(
     deadline: Instant,
 ) -> Result<Vec<AcceptOutcome>, StoreError> {
     let sender_decides = messages.iter().any(|message| matches!(message.hold, Some(HoldKind::Sender { .. })));
-    let results = hub.accept(messages, mode, deadline).await?;
+    let results = store_or_replay(hub, messages, mode, deadline).await?;
     let repeated = results.iter().flatten().filter(|accepted| accepted.replayed);
     let statuses = statuses(hub, repeated.map(|accepted| accepted.id).collect(), deadline).await;
     // Other messages of the request may be stored, so this is no rejection.

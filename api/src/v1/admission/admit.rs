@@ -16,7 +16,8 @@ use hub_core::time::Timestamp;
 use hub_core::trace::from_request_headers;
 use hub_core::transaction::TransactionId;
 
-use super::attach::{bind_to_transaction, scope_key_to_transaction};
+use super::attach::bind_to_transaction;
+use super::repeat::match_repeats;
 use crate::extract::{Caller, Trace, fingerprint, without_tenants};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
@@ -94,8 +95,8 @@ pub(crate) enum AdmissionResult {
 /// while it was valid. Its sender must then get the first response again.
 pub(crate) struct PossibleRepeat {
     message: NewMessage,
-    /// The key under which the store would have the first message.
-    key: IdempotencyKey,
+    /// The same with the key and the hold that the first message would have in the store.
+    stored: Box<NewMessage>,
     /// Why it cannot be accepted as a new message.
     rejection: Problem,
 }
@@ -259,8 +260,10 @@ impl<'a> Admission<'a> {
         }
 
         let Some(rejection) = rejection else { return Ok(AdmissionResult::New(message)) };
-        match self.stored_key(&message) {
-            Some(key) => Ok(AdmissionResult::PossibleRepeat(PossibleRepeat { message, key, rejection })),
+        match self.as_stored(&message).map(Box::new) {
+            Some(stored) => {
+                Ok(AdmissionResult::PossibleRepeat(PossibleRepeat { message, stored, rejection }))
+            }
             None => Err(rejection),
         }
     }
@@ -327,7 +330,7 @@ impl<'a> Admission<'a> {
 
     /// Asks the store whether the message is a repeat. Returns the message if so, and its rejection if not.
     pub(crate) async fn require_repeat(&self, candidate: PossibleRepeat) -> Result<NewMessage, Problem> {
-        let repeats = self.find_repeats(std::slice::from_ref(&candidate.key)).await?;
+        let repeats = self.find_repeats(vec![*candidate.stored]).await?;
         if repeats.first() == Some(&KeyUse::SameBody) {
             Ok(candidate.message)
         } else {
@@ -345,7 +348,7 @@ impl<'a> Admission<'a> {
     ) -> Vec<Result<NewMessage, Problem>> {
         let mut cache = LookupCache::new(self.hub);
         let mut results = Vec::with_capacity(texts.len());
-        let mut candidate_keys = Vec::new();
+        let mut candidates = Vec::new();
         for (index, text) in texts.iter().enumerate() {
             let mut context = contexts.get(index).cloned().unwrap_or_default();
             context.idempotency_key =
@@ -353,12 +356,12 @@ impl<'a> Admission<'a> {
 
             let result = self.admit(text, context, &mut cache).await;
             if let AdmissionResult::PossibleRepeat(candidate) = &result {
-                candidate_keys.push(candidate.key.clone());
+                candidates.push(NewMessage::clone(&candidate.stored));
             }
             results.push(result);
         }
 
-        let mut repeats = self.find_repeats(&candidate_keys).await.map(Vec::into_iter);
+        let mut repeats = self.find_repeats(candidates).await.map(Vec::into_iter);
         let resolved = results.into_iter().map(|result| match result {
             AdmissionResult::New(message) => Ok(message),
             AdmissionResult::Rejected(problem) => Err(problem),
@@ -374,23 +377,19 @@ impl<'a> Admission<'a> {
         resolved.collect()
     }
 
-    /// What each key was used for. After an error the messages may have been accepted, so their senders get
+    /// What the key of each message was used for. After an error the messages may have been accepted, so their senders get
     /// that error and not a rejection.
-    pub(crate) async fn find_repeats(&self, keys: &[IdempotencyKey]) -> Result<Vec<KeyUse>, Problem> {
-        if keys.is_empty() {
-            return Ok(Vec::new());
-        }
-        let repeats = self.hub.store.find_repeats(keys, self.deadline);
-        self.hub.store_call(self.deadline, repeats).await.map_err(read_problem)
+    pub(crate) async fn find_repeats(&self, mut messages: Vec<NewMessage>) -> Result<Vec<KeyUse>, Problem> {
+        match_repeats(self.hub, &mut messages, self.deadline).await.map_err(read_problem)
     }
 
-    /// The key under which the store would have this message; `None` without a key, or while its transaction has no id.
-    fn stored_key(&self, message: &NewMessage) -> Option<IdempotencyKey> {
-        let key = message.idempotency.clone()?;
-        match self.scope {
-            CommitScope::Transaction(id) => id.map(|id| scope_key_to_transaction(key, id)),
-            CommitScope::Immediate | CommitScope::Hold => Some(key),
+    /// This message as the store would have it; `None` while its transaction has no id.
+    fn as_stored(&self, message: &NewMessage) -> Option<NewMessage> {
+        let mut stored = message.clone();
+        if let CommitScope::Transaction(id) = self.scope {
+            bind_to_transaction(&mut stored, id?);
         }
+        Some(stored)
     }
 
     /// The refusal of a publication for which a strict subscriber has no room. Once it is accepted, its copy needs none.

@@ -25,7 +25,7 @@ pub(super) fn bind_to_transaction(message: &mut NewMessage, id: TransactionId) {
 }
 
 /// The same key, but it applies only within the transaction, so that a message that was rolled back can be sent again.
-pub(super) fn scope_key_to_transaction(key: IdempotencyKey, id: TransactionId) -> IdempotencyKey {
+fn scope_key_to_transaction(key: IdempotencyKey, id: TransactionId) -> IdempotencyKey {
     IdempotencyKey { key: format!("{id}#{}", key.key), ..key }
 }
 

@@ -4,12 +4,13 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use hub_core::id::ServiceName;
-use hub_core::message::{Fingerprint, IdempotencyKey, NewMessage};
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::message::{Fingerprint, NewMessage};
 use hub_core::port::{AcceptRefusal, BacklogSize, Consistency, KeyUse, MessageStore, StoreError};
 use hub_core::transaction::{Status, TransactionId};
 
 use super::Admission;
+use super::repeat::key_reused;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::transaction_lookup::{self, not_active};
@@ -19,8 +20,8 @@ const BACKLOG_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The state that the messages of one request would meet, with the effects of those that were checked so far.
 pub(crate) struct DryRun<'a> {
     admission: &'a Admission<'a>,
-    /// What the store knows of each key with each body.
-    stored_keys: HashMap<(&'a str, Fingerprint), KeyUse>,
+    /// What the store knows of the key of each message.
+    stored_keys: HashMap<MessageId, KeyUse>,
     /// The keys of the new messages so far.
     new_keys: HashMap<&'a str, Fingerprint>,
     backlogs: HashMap<&'a ServiceName, Load>,
@@ -35,13 +36,12 @@ impl<'a> DryRun<'a> {
         messages: &[&'a NewMessage],
     ) -> Result<Self, Problem> {
         let hub = admission.hub;
-        let keys = || messages.iter().filter_map(|message| message.idempotency.as_ref());
-        let uses = admission.find_repeats(&keys().cloned().collect::<Vec<_>>()).await?;
+        let uses = admission.find_repeats(messages.iter().copied().cloned().collect()).await?;
         let wait_times =
             hub.store_call(admission.deadline, hub.store.head_wait_times()).await.map_err(read_problem)?;
         Ok(Self {
             admission,
-            stored_keys: keys().map(|key| (key.key.as_str(), key.fingerprint)).zip(uses).collect(),
+            stored_keys: messages.iter().map(|message| message.id).zip(uses).collect(),
             new_keys: HashMap::new(),
             backlogs: HashMap::new(),
             head_wait_times: wait_times.into_iter().collect(),
@@ -52,11 +52,17 @@ impl<'a> DryRun<'a> {
     /// Fails with the problem that a send of the next message would get.
     pub(crate) async fn check(&mut self, message: &'a NewMessage) -> Result<(), Problem> {
         let key = message.idempotency.as_ref();
-        match key.map_or(KeyUse::Unused, |key| self.key_use(key)) {
-            KeyUse::SameBody => return Ok(()),
-            KeyUse::OtherBody => return Err(AcceptRefusal::KeyReused.into()),
-            KeyUse::Unused => {}
+        if let Some(key) = key
+            && let Some(first) = self.new_keys.get(key.key.as_str())
+        {
+            return if *first == key.fingerprint { Ok(()) } else { Err(AcceptRefusal::KeyReused.into()) };
         }
+        match self.stored_keys.get(&message.id) {
+            Some(KeyUse::SameBody) => return Ok(()),
+            Some(KeyUse::OtherBody(first, _)) => return Err(key_reused(*first)),
+            Some(KeyUse::Unused) | None => {}
+        }
+
         if !message.ignores_backlog_limits() {
             self.check_backlog(message).await?;
         }
@@ -65,15 +71,6 @@ impl<'a> DryRun<'a> {
         }
         self.new_keys.extend(key.map(|key| (key.key.as_str(), key.fingerprint)));
         Ok(())
-    }
-
-    fn key_use(&self, key: &'a IdempotencyKey) -> KeyUse {
-        match self.new_keys.get(key.key.as_str()) {
-            Some(first) => KeyUse::of(key, Some(&first.0)),
-            None => {
-                self.stored_keys.get(&(key.key.as_str(), key.fingerprint)).copied().unwrap_or(KeyUse::Unused)
-            }
-        }
     }
 
     /// Applies the limits without the headroom of a light sender: only the node that writes knows who is one.

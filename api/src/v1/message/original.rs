@@ -120,7 +120,7 @@ async fn reject_unless_repeat(
     message: &NewMessage,
     rejection: Problem,
 ) -> Result<(), Problem> {
-    let is_repeat = admission.find_repeats(message.idempotency.as_slice()).await? == [KeyUse::SameBody];
+    let is_repeat = admission.find_repeats(vec![message.clone()]).await? == [KeyUse::SameBody];
     if is_repeat { Ok(()) } else { Err(rejection) }
 }
 

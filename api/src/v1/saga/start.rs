@@ -28,6 +28,7 @@ use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::admission::{Admission, check_rate_limits, mark_replayed};
 use crate::v1::control::submit;
+use crate::v1::request_hash::RequestHash;
 use crate::v1::transaction_lookup::SCOPES;
 
 /// Start a saga
@@ -75,7 +76,8 @@ pub(super) async fn start(
     let body = read_body(&hub, &headers, body, MAX_DEFINITION_BYTES, false).await?;
     let input = SagaInput::parse(&body.bytes)?;
     let hashed = without_tenants(&body.bytes);
-    let key = key.map(|key| (Arc::from(key), fingerprint(&hashed)));
+    let formats = hub.view.with(|state| state.formats);
+    let key = key.map(|key| (Arc::from(key), RequestHash::new(&hashed, fingerprint).to_store(formats)));
     hub.require_formats_for_call(Formats::V0_3).await?;
     hub.shed(ShedClass::of(Priority::default()))?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
@@ -87,8 +89,8 @@ pub(super) async fn start(
         && let Some(first) = FoundSaga::by_key(&hub, &caller.0.subject, name, deadline).await?
     {
         let same_bodies = equivalent_bodies(&hashed, caller.0.service.as_ref());
-        let first_body = first.saga.definition.key.as_ref().map(|(_, fingerprint)| *fingerprint);
-        if !same_bodies.iter().any(|body| Some(fingerprint(body)) == first_body) {
+        let first_key = first.saga.definition.key.as_ref();
+        if !same_bodies.iter().any(|body| RequestHash::new(body, fingerprint).matches(first_key)) {
             return Err(Refused::KeyReused.into());
         }
         drop(body);

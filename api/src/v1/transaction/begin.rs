@@ -31,6 +31,7 @@ use crate::problem::Problem;
 use crate::v1::PREFIX;
 use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
 use crate::v1::control::{ChangeRequest, set_etag, submit};
+use crate::v1::request_hash::RequestHash;
 use crate::v1::transaction_lookup::{FoundTransaction, SCOPES};
 
 /// Begin a transaction
@@ -100,15 +101,16 @@ pub(super) async fn begin(
     let messages =
         admit_messages(&admission, &request.messages, key.as_deref().map(|_| ""), &mut errors).await?;
     let next_step = one_shot.then_some(RequestedPhase::Commit);
-    let fingerprint =
-        StableHash::default().number(one_shot.into()).bytes(&without_tenants(&body.bytes)).finish();
-    let key: Option<(Arc<str>, u64)> = key.map(|key| (key.into(), fingerprint));
+    let hash = RequestHash::new(&without_tenants(&body.bytes), |body| {
+        StableHash::default().number(one_shot.into()).bytes(body).finish()
+    });
+    let key = key.map(|key| (Arc::from(key), hash.to_store(hub.view.with(|state| state.formats))));
     if !errors.is_empty() {
         let rejection = Problem::fields(errors);
         // A message may have expired, or a service may have left the registry, since the first request.
         let owner = change.caller.0.subject.as_str().into();
         let earlier = find_by_idempotency_key(&hub, &owner, key.as_ref(), deadline).await?;
-        let found = match earlier.filter(|found| found.transaction.key == key) {
+        let found = match earlier.filter(|found| hash.matches(found.transaction.key.as_ref())) {
             Some(found) if request.messages.is_empty() || !found.transaction.messages.is_empty() => found,
             // The first request has not added its messages, but it may be about to.
             Some(found) => roll_back_after_rejection(&hub, &found.transaction, rejection).await?,
@@ -125,7 +127,7 @@ pub(super) async fn begin(
         key,
         ..begin_command(&hub, &change, request)
     };
-    rate_limits.add_headers(run(&hub, &trace, begin, messages, next_step, deadline).await)
+    rate_limits.add_headers(run(&hub, &trace, begin, hash, messages, next_step, deadline).await)
 }
 
 fn is_one_shot(params: &mut Params) -> bool {
@@ -175,13 +177,18 @@ async fn find_by_idempotency_key(
 }
 
 /// Begins the transaction, unless an earlier request with the same key has. Returns whether it has.
-async fn begin_once(hub: &Hub, begin: Begin, deadline: Instant) -> Result<(FoundTransaction, bool), Problem> {
+async fn begin_once(
+    hub: &Hub,
+    begin: Begin,
+    hash: RequestHash<u64>,
+    deadline: Instant,
+) -> Result<(FoundTransaction, bool), Problem> {
     let has_key = begin.key.is_some();
     // The state machine recognises a key that another request uses from now on, but perhaps only for a minute. The command must
     // not come later than that.
     let latest = if has_key { deadline.min(hub.clock.instant() + RETENTION / 2) } else { deadline };
     match find_by_idempotency_key(hub, &begin.owner, begin.key.as_ref(), deadline).await? {
-        Some(found) if found.transaction.key == begin.key => return Ok((found, true)),
+        Some(found) if hash.matches(found.transaction.key.as_ref()) => return Ok((found, true)),
         Some(_) => return Err(Refused::KeyReused.into()),
         None => {}
     }
@@ -209,12 +216,13 @@ async fn run(
     hub: &Hub,
     trace: &Trace,
     begin: Begin,
+    hash: RequestHash<u64>,
     messages: Vec<NewMessage>,
     next_step: Option<RequestedPhase>,
     deadline: Instant,
 ) -> Result<Response, Problem> {
     let has_key = begin.key.is_some();
-    let (mut found, is_repeat) = begin_once(hub, begin, deadline).await?;
+    let (mut found, is_repeat) = begin_once(hub, begin, hash, deadline).await?;
     let id = found.transaction.id;
     if let (Some(tracer), Some(span)) = (&hub.tracer, &trace.span) {
         tracer.begin_transaction(id.0.as_u128(), &**span);

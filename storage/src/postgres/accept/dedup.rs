@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use hub_core::id::NodeId;
-use hub_core::message::IdempotencyKey;
+use hub_core::message::{Fingerprint, IdempotencyKey};
 use hub_core::port::KeyUse;
 use hub_core::time::Timestamp;
 use sqlx::PgConnection;
@@ -17,9 +17,9 @@ use crate::postgres::{row, text};
 
 pub(in crate::postgres) const FIND_EXISTING: &str = include_str!("../sql/find_existing.sql");
 
-/// The position of each known key, and the body that it was first used with. A key in its last minute does not count, because it
+/// The position of each known key, and the message that it was first used with. A key in its last minute does not count, because it
 /// could expire before the message that repeats it is written.
-pub(in crate::postgres) const FIND_KEYS: &str = "SELECT u.ordinal, k.fingerprint \
+pub(in crate::postgres) const FIND_KEYS: &str = "SELECT u.ordinal, k.message, k.fingerprint \
      FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS u(caller, key, ordinal) \
      JOIN idempotency k ON k.caller = ANY (ARRAY[u.caller]) AND k.key = ANY (ARRAY[u.key]) \
      WHERE k.stored_at > hub_now() - interval '23 hours 59 minutes'";
@@ -116,12 +116,10 @@ async fn query_repeats(
     let names: Vec<String> = keys.iter().map(|key| text::escape(&key.key).into_owned()).collect();
     let query = || sqlx::query(FIND_KEYS).bind(callers.clone()).bind(names.clone());
     let results = pool.read("looking up idempotency keys", deadline, query).await?;
-    let mut first: HashMap<i64, Vec<u8>> = HashMap::new();
+    let mut first: HashMap<i64, _> = HashMap::new();
     for row in &results {
-        first.insert(row::get(row, "ordinal")?, row::get(row, "fingerprint")?);
+        let stored = (row::message_id(row, "message")?, Fingerprint(row::get(row, "fingerprint")?));
+        first.insert(row::get(row, "ordinal")?, stored);
     }
-    Ok((1..)
-        .zip(keys)
-        .map(|(position, key)| KeyUse::of(key, first.get(&position).map(Vec::as_slice)))
-        .collect())
+    Ok((1..).zip(keys).map(|(position, key)| KeyUse::of(key, first.get(&position).copied())).collect())
 }

@@ -41,7 +41,7 @@ impl Reader {
 
         let key_use = |(name, key): (_, &IdempotencyKey)| {
             let row = stored.get(name).filter(|row| row.stored_at > since);
-            KeyUse::of(key, row.map(|row| row.fingerprint.0.as_slice()))
+            KeyUse::of(key, row.map(|row| (row.message, row.fingerprint)))
         };
         Ok(names.iter().zip(keys).map(key_use).collect())
     }

@@ -204,9 +204,10 @@ async fn a_dry_run_finds_keys_in_every_place() {
 
     let keys = [1, 6, 40, 41, 42].map(key);
     let found = machine.reader().repeats(&keys, Timestamp::EPOCH).await.unwrap();
-    let expected = keys.iter().zip([true, true, true, true, false]);
-    let expected = expected.map(|(key, is_stored)| KeyUse::of(key, is_stored.then_some(&key.fingerprint.0)));
-    assert_eq!(found, Vec::from_iter(expected));
+    assert_eq!(
+        found,
+        [KeyUse::SameBody, KeyUse::SameBody, KeyUse::SameBody, KeyUse::SameBody, KeyUse::Unused]
+    );
 }
 
 #[tokio::test]
