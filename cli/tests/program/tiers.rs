@@ -52,7 +52,7 @@ fn local_and_hosted_ci_run_every_tier() {
 #[test]
 fn containers_are_used_only_in_the_tiers_that_prepare_them() -> anyhow::Result<()> {
     let may_use_containers = |path: &Path| {
-        path == Path::new("chaos-tests/src/servers.rs")
+        ["chaos-tests/src/servers.rs", "chaos-tests/src/containers.rs"].map(Path::new).contains(&path)
             || TIERS_WITH_CONTAINERS
                 .iter()
                 .any(|tier| path.to_string_lossy().contains(&format!("/tests/{tier}")))
