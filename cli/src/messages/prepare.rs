@@ -51,9 +51,17 @@ impl PreparedMessage {
         self.with_key(|keys| format!(r#""idempotency_key":"{}""#, keys.legacy))
     }
 
-    /// The same with one more space, so that a dry run reports the key as reused if version 0.2 has sent the message.
+    /// The same with another content, so that a dry run reports the key as reused if version 0.2 has sent the message.
     pub(super) fn to_legacy_probe(&self) -> String {
-        self.with_key(|keys| format!(r#""idempotency_key": "{}""#, keys.legacy))
+        let mut probe = self.to_legacy_json();
+        let members = hub_core::json::scan(&probe, usize::MAX).map(|shape| shape.members).unwrap_or_default();
+
+        if let Some((_, content)) =
+            members.into_iter().find(|(name, _)| &probe[name.clone()] == r#""content""#)
+        {
+            probe.replace_range(content, r#""a probe for the keys of version 0.2""#);
+        }
+        probe
     }
 
     fn with_key(&self, field: impl FnOnce(&DerivedKeys) -> String) -> String {
