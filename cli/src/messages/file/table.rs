@@ -11,6 +11,9 @@ use super::{Entry, NOT_UTF8, ReadError};
 use crate::output::note;
 use crate::yaml;
 
+/// Most rows with text above the header.
+const MAX_TITLE_ROWS: usize = 5;
+
 /// The fields of a message, their short names in every kind of file, and how a column holds them.
 const FIELDS: &[(&str, &str, CellKind)] = &[
     ("target_service", "target", CellKind::Text),
@@ -115,10 +118,34 @@ fn parse_header(titles: &[String]) -> Result<Vec<Column>, String> {
     Ok(columns)
 }
 
+/// The most frequent separator of a line, or why the file is no CSV.
+fn guess_separator(line: &[u8]) -> Result<u8, &'static str> {
+    match line.trim_ascii_start() {
+        [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
+            Err("this is a workbook or a ZIP archive: save it as CSV")
+        }
+        [0x1f, 0x8b, ..] => Err("the file is compressed: unpack it with gunzip"),
+        [b'`', b'`', b'`', ..] | [b'~', b'~', b'~', ..] => {
+            Err("this is a Markdown code fence: keep only what stands between the two fences")
+        }
+        _ if line.contains(&0) => Err(NOT_UTF8),
+        _ => {
+            let count = |separator: &u8| line.iter().filter(|byte| *byte == separator).count();
+            Ok([b'\t', b';', b','].into_iter().max_by_key(count).unwrap_or(b','))
+        }
+    }
+}
+
+fn filled_cells(cells: &[String]) -> usize {
+    cells.iter().filter(|cell| !cell.trim().is_empty()).count()
+}
+
 /// The messages of a table, or of several that follow each other.
 pub(super) struct TableReader {
     text: TextReader,
     separator: u8,
+    /// Until the header or a line `sep=` has set the separator, it is guessed for each row.
+    is_separator_known: bool,
     /// The header as it is written, and its meaning.
     titles: Vec<String>,
     columns: Vec<Column>,
@@ -127,30 +154,53 @@ pub(super) struct TableReader {
 }
 
 impl TableReader {
-    /// Reads the header.
-    pub(super) fn open(mut text: TextReader) -> Result<Self, ReadError> {
-        let first_line = text.peek_line()?;
-        let cause = match first_line.as_slice() {
-            [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
-                Some("this is a workbook or a ZIP archive: save it as CSV")
-            }
-            [0x1f, 0x8b, ..] => Some("the file is compressed: unpack it with gunzip"),
-            line if yaml::is_first_line(&String::from_utf8_lossy(line)) => {
-                Some("this looks like YAML: write the messages as JSON Lines, a JSON array, or CSV")
-            }
-            line => line.contains(&0).then_some(NOT_UTF8),
+    /// Reads the header, and skips a title above it.
+    pub(super) fn open(text: TextReader) -> Result<Self, ReadError> {
+        let mut reader = Self {
+            text,
+            separator: b',',
+            is_separator_known: false,
+            titles: Vec::new(),
+            columns: Vec::new(),
+            first_row_width: None,
         };
-        if let Some(cause) = cause {
-            return Err(ReadError::syntax(text.line(), cause));
+
+        let is_yaml = yaml::is_first_line(&String::from_utf8_lossy(&reader.text.peek_line()?));
+        let line = reader.text.line();
+        match reader.find_header() {
+            Ok(()) => Ok(reader),
+            // A title such as `Report: March` looks the same, so this is known only now.
+            Err(ReadError::Syntax { .. }) if is_yaml => Err(ReadError::syntax(
+                line,
+                "this looks like YAML: write the messages as JSON Lines, a JSON array, or CSV",
+            )),
+            Err(error) => Err(error),
         }
-        let count = |separator: &u8| first_line.iter().filter(|byte| *byte == separator).count();
-        let separator = [b'\t', b';', b','].into_iter().max_by_key(count).unwrap_or(b',');
-        let mut reader =
-            Self { text, separator, titles: Vec::new(), columns: Vec::new(), first_row_width: None };
-        if let Some(Row { line, cells, .. }) = reader.next_row()? {
-            reader.set_header(line, cells.map_err(|cause| ReadError::syntax(line, cause))?)?;
+    }
+
+    fn find_header(&mut self) -> Result<(), ReadError> {
+        let mut above: Vec<(u64, Vec<String>)> = Vec::new();
+        while above.len() <= MAX_TITLE_ROWS
+            && let Some(Row { line, cells, .. }) = self.next_row()?
+        {
+            let cells = cells.map_err(|cause| ReadError::syntax(line, cause))?;
+            if !cells.iter().any(|cell| Column::parse(cell).is_ok_and(|column| column != Column::Unnamed)) {
+                above.push((line, cells));
+                continue;
+            }
+
+            // A row as wide as the header may be a message, which must not be skipped.
+            if above.iter().any(|(_, row)| filled_cells(row) >= filled_cells(&cells).max(2)) {
+                break;
+            }
+            for (line, _) in above {
+                note(&format!("line {line} is a title above the header, so it is not sent"));
+            }
+            return self.set_header(line, cells);
         }
-        Ok(reader)
+
+        // The first row was meant as the header, so its error says what is wrong.
+        above.into_iter().next().map_or(Ok(()), |(line, cells)| self.set_header(line, cells))
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Entry>, ReadError> {
@@ -184,11 +234,17 @@ impl TableReader {
                 && let [_, _, _, _, separator @ (b',' | b';' | b'\t' | b'|')] = self.text.peek_line()?[..]
             {
                 self.separator = separator;
+                self.is_separator_known = true;
                 self.text.skip("sep=;".len())?;
                 continue;
             }
+            if !self.is_separator_known {
+                self.separator = guess_separator(&self.text.peek_line()?)
+                    .map_err(|cause| ReadError::syntax(self.text.line(), cause))?;
+            }
+
             let row = read_row(&mut self.text, self.separator)?;
-            if !row.cells.as_ref().is_ok_and(|cells| cells.iter().all(|cell| cell.trim().is_empty())) {
+            if !row.cells.as_ref().is_ok_and(|cells| filled_cells(cells) == 0) {
                 return Ok(Some(row));
             }
         }
@@ -198,6 +254,7 @@ impl TableReader {
     fn set_header(&mut self, line: u64, titles: Vec<String>) -> Result<(), ReadError> {
         self.columns = parse_header(&titles).map_err(|cause| ReadError::syntax(line, cause))?;
         self.titles = titles;
+        self.is_separator_known = true;
         self.first_row_width = None;
         if self.columns.first() == Some(&Column::Unnamed) {
             note(&format!("line {line}: the first column has no name, so its row numbers are not sent"));

@@ -50,6 +50,16 @@ fn a_file_is_read_however_it_was_saved() {
 }
 
 #[test]
+fn a_title_and_empty_rows_above_the_header_are_skipped() {
+    for above in ["Orders\n\n", "Orders, March;;\n;;\n", "Report: March\nExported on;2027-03-31\n", "\n;;\n"]
+    {
+        let found = read(format!("{above}target;type;priority\nstock;t;5\n"));
+
+        assert_eq!(found, [r#"4 {"message_type":"t","priority":5,"target_service":"stock"}"#], "{above:?}");
+    }
+}
+
+#[test]
 fn cells_keep_their_text() {
     let text =
         "sep=;\ncontent.zip;content.name;Metadata.Correlation_ID\n007; \"Lovelace; \"\"Ada\"\"\r\n\" ;27\"\n";
@@ -119,6 +129,9 @@ fn a_wrong_header_or_format_sends_nothing() {
         ("content.a,content.a", "two columns"),
         ("PK\u{3}\u{4}\0", "save it as CSV"),
         ("t\0y\0", "UTF-8"),
+        ("```csv\ntarget\nstock\n```", "line 1: this is a Markdown code fence"),
+        ("Orders\ntraget,type\nstock,t", "line 2: the column \"traget\""),
+        ("stock,t\ntarget,type\nstock,t", "line 1: the column \"stock\""),
         ("# orders\n- target: stock", "line 2: this looks like YAML"),
     ] {
         assert!(open(start).err().unwrap().to_string().contains(expected), "{start}");
