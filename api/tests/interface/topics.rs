@@ -170,3 +170,13 @@ async fn a_since_that_is_in_the_future_or_missing_or_no_time_is_refused() {
         assert_eq!(response.pointers(), ["/since"], "{body}");
     }
 }
+
+#[tokio::test]
+async fn a_subscription_may_have_the_most_values_at_their_greatest_length() {
+    let harness = Harness::with_all_modes(|_| {}).await;
+    let values: Vec<_> = (0..100).map(|number| format!("{number:€>100}")).collect();
+    let metadata: serde_json::Map<_, _> = (0..10).map(|name| (name.to_string(), json!(values))).collect();
+    let body = json!({"message_types": values, "metadata": metadata}).to_string().replace('€', "\\u20ac");
+
+    harness.call(Call::put("/api/v1/topics/orders/subscriptions/stock").admin().text(body)).await.expect(201);
+}

@@ -14,7 +14,7 @@ use hub_core::registry::DeliveryMode;
 use hub_types::topic::{TopicInput, TopicView};
 
 use super::read::topic_view;
-use super::{MAX_BODY_BYTES, propose, topic_name};
+use super::{propose, topic_name};
 use crate::extract::{Params, read_optional_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::json;
@@ -23,6 +23,8 @@ use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
 use crate::v1::name_use;
 use crate::v1::service::generate_secret;
+
+const MAX_BODY_BYTES: usize = 16 << 10;
 
 const MANAGERS: [Scope; 2] = [Scope::TopicsManage, Scope::ClusterAdmin];
 

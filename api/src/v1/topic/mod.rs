@@ -16,8 +16,6 @@ use super::control::{ChangeRequest, ChangeResult};
 use crate::hub::Hub;
 use crate::problem::Problem;
 
-const MAX_BODY_BYTES: usize = 16 << 10;
-
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
         .routes(routes!(read::list))

@@ -18,7 +18,7 @@ use hub_types::topic::{SubscribeInput, SubscriptionInput, SubscriptionView};
 
 use super::backfill::{self, RequestedBackfill};
 use super::read::subscription_view;
-use super::{MAX_BODY_BYTES, propose, topic_name};
+use super::{propose, topic_name};
 use crate::extract::{Params, read_optional_body, reject_preconditions, service_name};
 use crate::hub::Hub;
 use crate::json;
@@ -27,6 +27,9 @@ use crate::problem::Problem;
 use crate::v1::access::require_access;
 use crate::v1::control::{ChangeRequest, ChangeResult, change_response};
 use crate::v1::label;
+
+/// Holds the largest filters: 1,110 texts of 100 characters, even if each is escaped as a surrogate pair.
+const MAX_BODY_BYTES: usize = 1_536 << 10;
 
 /// Most items in a list of a filter.
 const MAX_ITEMS: usize = 100;
