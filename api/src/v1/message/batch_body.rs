@@ -1,7 +1,10 @@
 //! The body of a batch: its messages as text, to be parsed one by one.
 
+use std::fmt;
+
 use hub_core::error::FieldError;
 use hub_core::message::{IdempotencyKey, MessageContext};
+use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::json::{self, Path, Reader, Shape};
@@ -9,29 +12,28 @@ use crate::problem::Problem;
 
 /// Splits a JSON body `{"messages": [...], "contexts": [...]}`, or the array of messages alone.
 pub(super) fn split_json(text: &str, max: usize) -> Result<(Vec<&str>, Vec<MessageContext>), Problem> {
-    if text.trim_ascii_start().starts_with('[') {
-        let items = split_list(text, max)?;
-        return if items.len() > max { Err(too_many(max)) } else { Ok((items, Vec::new())) };
+    let is_array = text.trim_ascii_start().starts_with('[');
+    let mut list = MessageList { items: Vec::new(), max };
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let parsed = parser.deserialize_any(&mut list).and_then(|()| parser.end());
+
+    let items = list.items;
+    if items.len() > max {
+        return Err(too_many(if is_array { "" } else { "/messages" }, max));
     }
+    if is_array {
+        return parsed.map(|()| (items, Vec::new())).map_err(|error| json::malformed(&error));
+    }
+
+    // This pass meets each error of the first again, and reports it together with all others.
     let shape: Shape<'_> = serde_json::from_str(text).map_err(|error| json::malformed(&error))?;
     let mut errors = Vec::new();
     let is_object = matches!(shape, Shape::Object(_));
     let mut reader = Reader::new(shape, &Path::Root, &mut errors);
-    let items = match reader.raw("messages") {
-        Some(list) if list.get().starts_with('[') => split_list(list.get(), max)?,
-        Some(_) => {
-            reader.invalid("messages", "must be an array");
-            Vec::new()
-        }
-        None => {
-            if is_object {
-                reader.invalid("messages", "is required");
-            }
-            Vec::new()
-        }
-    };
-    if items.len() > max {
-        reader.invalid("messages", format!("must have at most {max} messages"));
+    match reader.raw("messages") {
+        Some(list) if !list.get().starts_with('[') => reader.invalid("messages", "must be an array"),
+        None if is_object => reader.invalid("messages", "is required"),
+        _ => {}
     }
 
     let contexts = reader.array("contexts", max, |item, path, errors| {
@@ -58,19 +60,56 @@ fn parse_context(item: &RawValue) -> Result<MessageContext, &'static str> {
 pub(super) fn split_lines(text: &str, max: usize) -> Result<Vec<&str>, Problem> {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim_ascii().is_empty()).take(max + 1).collect();
     if lines.len() > max {
-        return Err(too_many(max));
+        return Err(too_many("", max));
     }
     Ok(lines)
 }
 
-fn too_many(max: usize) -> Problem {
-    Problem::fields(vec![FieldError::invalid("", format!("must have at most {max} messages"))])
+fn too_many(pointer: &str, max: usize) -> Problem {
+    Problem::fields(vec![FieldError::invalid(pointer, format!("must have at most {max} messages"))])
 }
 
-/// Keeps at most one item more than allowed.
-fn split_list(list: &str, max: usize) -> Result<Vec<&str>, Problem> {
-    let (items, _) = json::first_items(list, max + 1).map_err(|error| json::malformed(&error))?;
-    Ok(items.into_iter().map(RawValue::get).collect())
+/// Collects the messages of a body, and stops the parser at the first one beyond `max`.
+struct MessageList<'a> {
+    items: Vec<&'a str>,
+    max: usize,
+}
+
+impl<'de> DeserializeSeed<'de> for &mut MessageList<'de> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_seq(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut MessageList<'de> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of messages")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some(name) = map.next_key::<String>()? {
+            if name == "messages" {
+                map.next_value_seed(&mut *self)?;
+            } else {
+                map.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
+        while let Some(item) = seq.next_element::<&RawValue>()? {
+            self.items.push(item.get());
+            if self.items.len() > self.max {
+                return Err(de::Error::custom("too many messages"));
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -106,5 +145,14 @@ mod tests {
             assert_eq!(split_json(broken, 2).unwrap_err().code(), code::NOT_JSON, "{broken}");
         }
         assert_eq!(split_lines("1\n2\n3", 2).unwrap_err().code(), code::INVALID_FIELDS);
+    }
+
+    #[test]
+    fn nothing_is_parsed_after_the_first_message_beyond_the_limit() {
+        for body in ["[0,0,0,not JSON", r#"{"messages":[0,0,0,not JSON"#] {
+            let problem = split_json(body, 2).unwrap_err();
+
+            assert!(problem.reason().ends_with("must have at most 2 messages"), "{problem:?}");
+        }
     }
 }
