@@ -143,6 +143,9 @@ impl Metrics {
         for mode in AccessMode::ALL {
             metrics.denials.with_label_values(&[mode.as_str()]);
         }
+        for limit in ["caller", "target"] {
+            metrics.rate_limited(limit, 0);
+        }
         Ok(metrics)
     }
 

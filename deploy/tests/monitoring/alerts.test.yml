@@ -22,7 +22,9 @@ tests:
       - series: hub_raft_majority_lost{job="message-hub", instance="b", group="control"}
         values: 0x240
       - series: hub_raft_leader_changes_total{job="message-hub", instance="a", group="control"}
-        values: 1x240
+        values: 0+1x240
+      - series: hub_raft_failovers_total{job="message-hub", instance="a", group="control"}
+        values: 0x200 2x40
       - series: hub_raft_follower_lag_entries{job="message-hub", instance="a", group="control", follower="1"}
         values: 0x240
       - series: hub_service_backlog_messages{job="message-hub", instance="a", service="(others)"}
@@ -122,7 +124,7 @@ tests:
         values: 1x240
       - series: hub_raft_majority_lost{job="message-hub", instance="a", group="messages"}
         values: 1x240
-      - series: hub_raft_leader_changes_total{job="message-hub", instance="a", group="messages"}
+      - series: hub_raft_failovers_total{job="message-hub", instance="a", group="messages"}
         values: 0+1x240
       - series: hub_raft_follower_lag_entries{job="message-hub", instance="a", group="messages", follower="3"}
         values: 5000x240
@@ -189,7 +191,7 @@ tests:
         eval_time: 50m
         exp_alerts:
           - exp_labels: {severity: warning, group: messages}
-            exp_annotations: {summary: The leader of `messages` changed 60 times in 15 minutes}
+            exp_annotations: {summary: "`messages` lost its leader 60 times in 15 minutes"}
       - alertname: MessageHubFollowerBehind
         eval_time: 50m
         exp_alerts:
@@ -381,3 +383,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, service: shop}
             exp_annotations: {summary: "The outbox of `shop` is stuck, or has no working relay"}
+
+  - name: Many or lasting refusals fire an alert, but neither one typo nor a stranger does
+    interval: 1m
+    input_series:
+      - series: hub_recent_refusals{instance="a", sender="(unknown)", code="HUB-1102"}
+        values: 9000x60
+      - series: hub_recent_refusals{instance="a", sender="typo", code="HUB-1202"}
+        values: 1x10 stale
+      - series: hub_recent_refusals{instance="a", sender="rare", code="HUB-1103"}
+        values: 2x60
+      - series: hub_recent_refusals{instance="a", sender="batch", code="HUB-1202"}
+        values: _x15 50x10 stale
+    alert_rule_test:
+      - {alertname: MessageHubWorkRefused, eval_time: 9m, exp_alerts: []}
+      - alertname: MessageHubWorkRefused
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, sender: rare, code: HUB-1103}
+            exp_annotations: {summary: "The hub refuses work of `rare` with HUB-1103: see `message-hub overview`"}
+          - exp_labels: {severity: warning, sender: batch, code: HUB-1202}
+            exp_annotations: {summary: "The hub refuses work of `batch` with HUB-1202: see `message-hub overview`"}

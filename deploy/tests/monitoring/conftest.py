@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, expect
 
 from backends import servers
 from console import chromium
-from hub import CALM, ROOT, Node, Service, cluster, command, load, nowhere, until
+from hub import CALM, ROOT, Node, Sender, Service, cluster, command, load, nowhere, until
 from prometheus import Prometheus, watching
 
 # A busy machine shows a change late.
@@ -54,9 +54,11 @@ def scene(stack: ExitStack, factory: pytest.TempPathFactory, name: str, environm
     begin = ("transactions", "begin", "--one-shot", "--participant", "story", "--participant", "character")
     command(nodes[0], *begin)
     use_patterns(nodes)
+    command(nodes[0], "services", "register", "unpolled", "--mode", "pull")
+    assert Sender(nodes[0]).send("unpolled") == 202
     tick = ("--every", "1s", "--sender", "story", "--target", "character", "--type", "tick")
     command(nodes[0], "schedules", "set", "tick", *tick)
-    stack.enter_context(load(nodes, ["story", "character", "story", "billing", "search"]))
+    stack.enter_context(load(nodes, ["story", "character", "story", "billing", "search", "mistyped"]))
     prometheus = stack.enter_context(watching(folder / "prometheus", nodes))
     for shown in ("rate(hub_service_attempts_total[10s]) > 0", "hub_service_dead_letters > 0"):
         until(f"there is {shown}", lambda shown=shown: bool(prometheus.query(shown)))  # type: ignore[misc]

@@ -69,13 +69,14 @@ class Node:
     arguments: tuple[str, ...] = ()
     rest: str = "127.0.0.1:0"
     raft: str = "127.0.0.1:0"
+    program: str = PROGRAM
     process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
         """Starts it and waits until it listens. The next process has the same addresses."""
         self.data.mkdir(parents=True, exist_ok=True)
         command = [
-            PROGRAM,
+            self.program,
             "serve",
             "--data",
             str(self.data),
@@ -118,9 +119,18 @@ class Node:
         assert status == 200, f"{self.data.name} answers {status}"
         return text
 
+    def leads(self) -> bool:
+        return 'hub_raft_is_leader{group="control"} 1' in self.metrics()
+
     def signal(self, which: signal.Signals) -> None:
         assert self.process is not None
         self.process.send_signal(which)
+
+    def stop(self) -> None:
+        """Lets it drain, as a service manager does."""
+        assert self.process is not None
+        self.process.terminate()
+        assert self.process.wait(timeout=60) == 0
 
     def kill(self) -> None:
         if self.process is not None:
@@ -134,13 +144,13 @@ CALM = {"MESSAGE_HUB_RAFT__PROFILE": "wan"}
 
 
 @contextmanager
-def cluster(folder: Path, environments: list[dict[str, str]]) -> Iterator[list[Node]]:
+def cluster(folder: Path, environments: list[dict[str, str]], program: str = PROGRAM) -> Iterator[list[Node]]:
     """A node for each of these environments, in one cluster, all of them ready."""
     nodes: list[Node] = []
     try:
         for number, environment in enumerate(environments, 1):
             join = ("--join", nodes[0].raft) if nodes else ()
-            nodes.append(Node(folder / f"node-{number}", environment, join))
+            nodes.append(Node(folder / f"node-{number}", environment, join, program=program))
             nodes[-1].start()
         until("all nodes are ready", lambda: all(node.is_ready() for node in nodes))
         yield nodes

@@ -64,24 +64,24 @@ class Prometheus:
         return [alert["labels"] for alert in self.ask("alerts")["alerts"] if alert["state"] == "firing"]
 
 
-def watching(folder: Path, nodes: list[Node]) -> AbstractContextManager[Prometheus]:
+def watching(folder: Path, nodes: list[Node], *, hurried: bool = True) -> AbstractContextManager[Prometheus]:
     """A Prometheus with the files of deploy/prometheus that has scraped these nodes."""
     config = yaml.safe_load((FILES / "prometheus.yml").read_text())
     config["scrape_configs"][0]["static_configs"][0]["targets"] = [node.rest for node in nodes]
     rule_files = {file.name: file.read_text() for file in FILES.glob("*.rules.yml")}
-    return running(folder, config, rule_files, len(nodes))
+    return running(folder, config, rule_files, len(nodes), hurried=hurried)
 
 
 @contextmanager
 def running(
-    folder: Path, config: dict[str, Any], rule_files: dict[str, str], targets: int
+    folder: Path, config: dict[str, Any], rule_files: dict[str, str], targets: int, *, hurried: bool = True
 ) -> Iterator[Prometheus]:
     """A Prometheus that scrapes and evaluates every second, and has reached this many targets."""
     folder.mkdir(parents=True)
     intervals = {"scrape_interval": "1s", "evaluation_interval": "1s"}
     (folder / "prometheus.yml").write_text(yaml.safe_dump({**config, "global": intervals}))
     for name, text in rule_files.items():
-        (folder / name).write_text(hurry(text))
+        (folder / name).write_text(hurry(text) if hurried else text)
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{probe.getsockname()[1]}"

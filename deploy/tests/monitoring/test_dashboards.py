@@ -22,10 +22,11 @@ OF_THE_CLUSTER = (
     "hub_service_dead_letters",
     "hub_breaker_state",
     "hub_transactions_in_doubt",
+    "hub_transactions_total",
     "hub_transaction_stuck_branches",
     "hub_held_message_oldest_undecided_seconds",
     "hub_raft_follower_lag_entries",
-    "hub_rabbitmq_queue_messages",
+    "hub_rabbitmq_queue_",
     "hub_topic_",
     "hub_sagas_open",
     "ALERTS",
@@ -60,6 +61,15 @@ def shows(scene: Scene, query: str) -> bool:
     """Whether a query finds something, for all nodes together and for each of them."""
     chosen = [".*", *(node.rest for node in scene.nodes)]
     return all(scene.prometheus.query(filled(query, node)) for node in chosen)
+
+
+def test_the_list_of_services_has_one_with_only_a_backlog(embedded: Scene) -> None:
+    variables = json.loads((GRAFANA / "dashboards/services.json").read_text())["templating"]["list"]
+    (query,) = (variable["query"]["query"] for variable in variables if variable["name"] == "service")
+    match = {"match[]": filled(query, ".*").removeprefix("label_values(").removesuffix(", service)")}
+
+    until("it is listed", lambda: "unpolled" in embedded.prometheus.ask("label/service/values", **match))
+    assert not embedded.prometheus.query('hub_service_attempts_total{service="unpolled"} > 0')
 
 
 def test_the_dashboards_are_provided() -> None:

@@ -186,17 +186,30 @@ def command_in_background(node: Node, *words: str) -> None:
     subprocess.Popen([os.environ["MESSAGE_HUB_BIN"], *words], env=environment, stdout=subprocess.DEVNULL)
 
 
-def test_leaders_that_change(nodes: list[Node], prometheus: Prometheus) -> None:
-    for _ in range(8):
-        command(nodes[0], "cluster", "transfer-leader", "--group", "control")
-    fires(prometheus, "MessageHubLeaderChanges", group="control")
+def test_a_sender_with_a_mistyped_target(nodes: list[Node], prometheus: Prometheus) -> None:
+    for _ in range(10):
+        assert Sender(nodes[0]).send("biling") == 404
+    fires(prometheus, "MessageHubWorkRefused", sender="tester", code="HUB-1202")
+
+
+def test_leaders_that_keep_freezing(tmp_path: Path) -> None:
+    def leader_among(nodes: list[Node]) -> Node:
+        return until("a node leads", lambda: next(filter(Node.leads, nodes), None))
+
+    with cluster(tmp_path, [{}] * 3) as nodes, watching(tmp_path / "watching", nodes) as watcher:
+        leader = leader_among(nodes)
+        for _ in range(3):
+            frozen = leader
+            frozen.signal(signal.SIGSTOP)
+            leader = leader_among([node for node in nodes if node is not frozen])
+            frozen.signal(signal.SIGCONT)
+            until("the old leader follows", lambda: sum(map(Node.leads, nodes)) == 1)
+
+        fires(watcher, "MessageHubLeaderChanges", group="control")
 
 
 def test_a_member_that_prometheus_does_not_know(nodes: list[Node], tmp_path: Path) -> None:
-    def follows(node: Node) -> bool:
-        return 'hub_raft_is_leader{group="control"} 0' in node.metrics()
-
-    with watching(tmp_path / "watching", sorted(nodes, key=follows)[:2]) as watcher:
+    with watching(tmp_path / "watching", sorted(nodes, key=Node.leads)[1:]) as watcher:
         fires(watcher, "MessageHubNodeMissing")
 
 

@@ -53,12 +53,14 @@ groups:
         annotations:
           summary: "Nobody leads {{ with $labels.group }}the group `{{ . }}`{{ else }}the cluster{{ end }}"
 
+      # A leader that is stopped or drained transfers its leadership, which is no failover. The threshold stands for three,
+      # because `increase` extrapolates.
       - alert: MessageHubLeaderChanges
-        expr: max by (namespace, group) (increase(hub_raft_leader_changes_total[15m])) > 4
+        expr: sum by (namespace, group) (increase(hub_raft_failovers_total[15m])) > 2.5
         labels:
           severity: warning
         annotations:
-          summary: "The leader of `{{ $labels.group }}` changed {{ $value | humanize }} times in 15 minutes"
+          summary: "`{{ $labels.group }}` lost its leader {{ $value | printf \"%.0f\" }} times in 15 minutes"
 
       - alert: MessageHubFollowerBehind
         expr: >-
@@ -180,6 +182,20 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests"
+
+      # Ten refusals within ten minutes, or fewer that go on. Anyone who reaches the port can count as `(unknown)`.
+      - alert: MessageHubWorkRefused
+        expr: >-
+          sum by (namespace, sender, code) (hub_recent_refusals{sender!="(unknown)"}) >= 10
+          or (
+            sum by (namespace, sender, code) (hub_recent_refusals{sender!="(unknown)"})
+            and on (namespace, sender, code) hub_recent_refusals offset 15m
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The hub refuses work of `{{ $labels.sender }}` with {{ $labels.code }}: see `message-hub overview`"
 
       - alert: MessageHubDiskLow
         expr: hub_disk_free_bytes < 2 * hub_disk_reserve_bytes
