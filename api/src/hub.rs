@@ -26,6 +26,7 @@ use crate::audit_quota::AuditQuota;
 use crate::auth::Access;
 use crate::current_stats::CurrentStats;
 use crate::extract::Caller;
+use crate::held_counts::HeldCounts;
 use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
 use crate::options::Options;
@@ -126,6 +127,7 @@ pub struct Hub {
     pub(crate) node_stats: Arc<dyn NodeStats>,
     /// What the nodes have last said, and when.
     pub(crate) current_stats: tokio::sync::Mutex<Option<(Instant, Arc<CurrentStats>)>>,
+    pub(crate) held_counts: tokio::sync::Mutex<HeldCounts>,
     pub(crate) backups: Arc<dyn Backups>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ids: Arc<dyn IdSource>,
@@ -185,6 +187,7 @@ impl Hub {
             registry: ports.registry,
             request_log: RequestLog::new(ports.options.clone()),
             current_stats: tokio::sync::Mutex::default(),
+            held_counts: tokio::sync::Mutex::default(),
             watches: WaitSlots::default(),
             long_polls: WaitSlots::default(),
             consumer_audit: AuditQuota::default(),

@@ -8,6 +8,7 @@ mod current_stats;
 pub mod enums;
 mod extract;
 pub mod health;
+mod held_counts;
 mod hub;
 pub mod json;
 mod load;

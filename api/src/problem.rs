@@ -244,6 +244,11 @@ impl Problem {
         Self { code, ..self }
     }
 
+    /// The same problem in other words.
+    pub(crate) fn with_detail(self, detail: String) -> Self {
+        Self { extensions: self.extensions, ..Self::new(self.code, detail) }
+    }
+
     /// Marks the outcome as unknown.
     #[must_use]
     pub fn outcome_unknown(mut self) -> Self {

@@ -1,14 +1,15 @@
 //! The ports that transactions need, in memory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::{ArchiveRow, State};
-use hub_core::id::{MessageId, SagaId};
+use hub_core::id::{MessageId, SagaId, ServiceName};
 use hub_core::message::Status;
 use hub_core::port::{
-    HeldMessage, HoldResolution, StoreError, TransactionNotifier, TransactionStore, WaitUntil,
+    BacklogSize, HeldMessage, HoldResolution, StoreError, TransactionNotifier, TransactionStore, WaitUntil,
 };
 use hub_core::time::Timestamp;
 use hub_core::transaction::Transaction;
@@ -65,6 +66,15 @@ impl TransactionStore for FakeStore {
         held.sort_by_key(|held| held.id);
         held.truncate(limit as usize);
         Ok(held)
+    }
+
+    async fn held_sizes(&self, _: Instant) -> Result<Vec<(ServiceName, BacklogSize)>, StoreError> {
+        let mut sizes = BTreeMap::<_, BacklogSize>::new();
+        for record in self.records.lock().values().filter(|record| record.status == Status::Held) {
+            let size = sizes.entry(record.message.target.clone()).or_default();
+            *size = size.plus(BacklogSize { count: 1, bytes: record.message.bytes() });
+        }
+        Ok(sizes.into_iter().collect())
     }
 
     async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, _: Instant) -> Result<(), StoreError> {

@@ -32,6 +32,7 @@ mod fakes;
 mod generators;
 mod harness;
 mod health_evidence;
+mod held_limit;
 mod held_messages;
 mod hidden_headers;
 mod issuers;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::StoreError;
+use super::{BacklogSize, StoreError};
 use crate::control::{ArchiveRow, transaction_from_bytes};
 use crate::id::{MessageId, SagaId, ServiceName};
 use crate::message::{HoldKind, Status};
@@ -76,6 +76,10 @@ pub trait TransactionStore: Send + Sync + 'static {
         after: Option<MessageId>,
         limit: u32,
     ) -> Result<Vec<HeldMessage>, StoreError>;
+
+    /// How much is held for each target, without the copies that wait for a backfill. Reads each held message, and sees every
+    /// write acknowledged before the call.
+    async fn held_sizes(&self, deadline: Instant) -> Result<Vec<(ServiceName, BacklogSize)>, StoreError>;
 
     /// Writes at most 1,000 groups of rows to the archive. The rows of a group are written together, and one that is already
     /// there stays as is.

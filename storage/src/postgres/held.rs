@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Status;
-use hub_core::port::{HeldMessage, HoldResolution, StoreError};
+use hub_core::port::{BacklogSize, HeldMessage, HoldResolution, StoreError};
 use hub_core::time::Timestamp;
 use sqlx::postgres::PgRow;
 use uuid::Uuid;
@@ -27,6 +27,9 @@ pub(super) static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
         tables::held::select_list()
     )
 });
+
+const SELECT_SIZES: &str = "SELECT h.target, count(*) AS count, sum(h.bytes)::int8 AS bytes FROM held h \
+     WHERE h.backfill_topic IS NULL GROUP BY h.target";
 
 /// Maximum number of messages in one statement.
 const MAX_BATCH_SIZE: usize = 1_000;
@@ -149,6 +152,19 @@ pub(super) async fn list_held(
         || sqlx::query(SELECT_HELD.as_str()).bind(after).bind(before.as_millis()).bind(i64::from(limit));
     let rows = inner.reads.read("reading held messages", inner.default_deadline(), query).await?;
     rows.iter().map(read_held).collect()
+}
+
+pub(super) async fn sizes(
+    inner: &Inner,
+    deadline: Instant,
+) -> Result<Vec<(ServiceName, BacklogSize)>, PgError> {
+    let rows = inner.work.read("counting held messages", deadline, || sqlx::query(SELECT_SIZES)).await?;
+
+    let read = |row| {
+        let size = BacklogSize { count: row::sum(row, "count")?, bytes: row::sum(row, "bytes")? };
+        Ok((row::service(row, "target")?, size))
+    };
+    rows.iter().map(read).collect()
 }
 
 fn read_held(row: &PgRow) -> Result<HeldMessage, PgError> {

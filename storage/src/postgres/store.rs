@@ -313,6 +313,10 @@ impl TransactionStore for Store {
         held::list_held(self.inner(), before, after, limit).await.map_err(PgError::into_read_error)
     }
 
+    async fn held_sizes(&self, deadline: Instant) -> Result<Vec<(ServiceName, BacklogSize)>, StoreError> {
+        held::sizes(self.inner(), deadline).await.map_err(PgError::into_read_error)
+    }
+
     async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, deadline: Instant) -> Result<(), StoreError> {
         archive::write(self.inner(), groups, deadline).await
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use hub_core::id::MessageId;
 use hub_core::message::{Filter, Fingerprint, HoldKind, IdempotencyKey, NewMessage, Priority, Status};
 use hub_core::port::{
-    AcceptMode, AcceptRefusal, CancelOutcome, DeadLetterOutcome, HeldMessage, HoldResolution, QueueSignal,
-    SweepReport,
+    AcceptMode, AcceptRefusal, BacklogSize, CancelOutcome, DeadLetterOutcome, HeldMessage, HoldResolution,
+    QueueSignal, SweepReport,
 };
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;
@@ -258,6 +258,21 @@ pub(super) async fn tells_what_is_held_and_for_whom(harness: &Harness) -> CaseRe
     harness.end_holds(&[wanted[2].id], &DROP).await?;
     let left = [wanted[1].clone(), wanted[3].clone(), wanted[4].clone()];
     ensure_eq!(list(now, None, 10).await?, left, "those that are held still");
+    Ok(())
+}
+
+pub(super) async fn counts_what_is_still_held_for_each_target(harness: &Harness) -> CaseResult {
+    let released = harness.hold(1..2, "target").await?;
+    harness.hold(2..4, "target").await?;
+    harness.hold(4..5, "other").await?;
+    harness.end_holds(&released, &HoldResolution::Release).await?;
+
+    let mut sizes = harness.transactions.held_sizes(harness.deadline()).await?;
+    sizes.sort_by_key(|(_, size)| size.count);
+
+    let bytes = harness.message(1, "sender", "target")?.bytes();
+    let size = |count| BacklogSize { count, bytes: count * bytes };
+    ensure_eq!(sizes, [(service("other")?, size(1)), (service("target")?, size(2))], "what is held");
     Ok(())
 }
 

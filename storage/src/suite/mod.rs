@@ -257,6 +257,7 @@ pub fn cases() -> Vec<Case> {
         held::keeps_its_priority_and_its_schedule,
         held::is_held_once_however_often_it_comes,
         held::tells_what_is_held_and_for_whom,
+        held::counts_what_is_still_held_for_each_target,
         held::releases_more_than_the_backlog_may_hold,
         held::wakes_the_dispatcher_when_it_is_released,
         backfills::held_copies_pass_a_full_backlog_and_are_released_in_the_order_of_their_writes,

@@ -8,12 +8,13 @@ use axum::response::Response;
 use hub_core::error::code;
 use hub_core::id::MessageId;
 use hub_core::message::{HoldKind, NewMessage, Status};
-use hub_core::port::{AcceptMode, Accepted, Consistency, StoreError};
+use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, Consistency, StoreError};
 use hub_core::time::Timestamp;
 use hub_types::message::WaitingFor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::held_limit::held_refusals;
 use super::repeat::store_or_replay;
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -73,6 +74,37 @@ pub(crate) type AcceptOutcome = Result<AcceptedView, Problem>;
 
 /// Stores the messages, and returns the outcome of each, in order.
 pub(crate) async fn accept(
+    hub: &Hub,
+    messages: Vec<NewMessage>,
+    mode: AcceptMode,
+    deadline: Instant,
+) -> Result<Vec<AcceptOutcome>, StoreError> {
+    let mut refusals = held_refusals(hub, &messages, deadline).await.map_err(|error| match error {
+        // Nothing is written yet.
+        StoreError::Unknown(reason) => StoreError::Unavailable { reason, retryable: true },
+        error => error,
+    })?;
+    if refusals.is_empty() {
+        return store(hub, messages, mode, deadline).await;
+    }
+
+    let ids: Vec<_> = messages.iter().map(|message| message.id).collect();
+    let others: Vec<_> = messages.into_iter().filter(|message| !refusals.contains_key(&message.id)).collect();
+    let stored = if mode == AcceptMode::Atomic || others.is_empty() {
+        Vec::new()
+    } else {
+        store(hub, others, mode, deadline).await?
+    };
+
+    let mut stored = stored.into_iter();
+    let outcome = |id| match refusals.remove(id) {
+        Some(problem) => Err(problem),
+        None => stored.next().unwrap_or_else(|| Err(AcceptRefusal::BatchRefused.into())),
+    };
+    Ok(ids.iter().map(outcome).collect())
+}
+
+async fn store(
     hub: &Hub,
     messages: Vec<NewMessage>,
     mode: AcceptMode,

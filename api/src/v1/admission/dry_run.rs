@@ -10,6 +10,7 @@ use hub_core::port::{AcceptRefusal, BacklogSize, Consistency, KeyUse, MessageSto
 use hub_core::transaction::{Status, TransactionId};
 
 use super::Admission;
+use super::held_limit::held_refusals;
 use super::repeat::key_reused;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
@@ -24,6 +25,7 @@ pub(crate) struct DryRun<'a> {
     stored_keys: HashMap<MessageId, KeyUse>,
     /// The keys of the new messages so far.
     new_keys: HashMap<&'a str, Fingerprint>,
+    held_refusals: HashMap<MessageId, Problem>,
     backlogs: HashMap<&'a ServiceName, Load>,
     head_wait_times: HashMap<ServiceName, Duration>,
     active_transactions: BTreeSet<TransactionId>,
@@ -36,13 +38,16 @@ impl<'a> DryRun<'a> {
         messages: &[&'a NewMessage],
     ) -> Result<Self, Problem> {
         let hub = admission.hub;
-        let uses = admission.find_repeats(messages.iter().copied().cloned().collect()).await?;
+        let copies: Vec<_> = messages.iter().copied().cloned().collect();
+        let held_refusals = held_refusals(hub, &copies, admission.deadline).await.map_err(read_problem)?;
+        let uses = admission.find_repeats(copies).await?;
         let wait_times =
             hub.store_call(admission.deadline, hub.store.head_wait_times()).await.map_err(read_problem)?;
         Ok(Self {
             admission,
             stored_keys: messages.iter().map(|message| message.id).zip(uses).collect(),
             new_keys: HashMap::new(),
+            held_refusals,
             backlogs: HashMap::new(),
             head_wait_times: wait_times.into_iter().collect(),
             active_transactions: BTreeSet::new(),
@@ -63,6 +68,9 @@ impl<'a> DryRun<'a> {
             Some(KeyUse::Unused) | None => {}
         }
 
+        if let Some(problem) = self.held_refusals.remove(&message.id) {
+            return Err(problem);
+        }
         if !message.ignores_backlog_limits() {
             self.check_backlog(message).await?;
         }

@@ -2,7 +2,7 @@
 //!
 //! 1. `admit` checks its fields, its sender and its target.
 //! 2. `rate_limit` takes a permit for it.
-//! 3. `accept` stores it, unless `repeat` finds that an earlier request has.
+//! 3. `accept` stores it, unless `repeat` finds that an earlier request has, or `held_limit` finds no room.
 //! 4. `attach` adds it to its transaction, if it has one.
 //!
 //! In a dry run, `dry_run` takes the place of the last two. The messages of sagas and schedules pass the first step through
@@ -12,6 +12,7 @@ mod accept;
 mod admit;
 mod attach;
 mod dry_run;
+mod held_limit;
 mod rate_limit;
 mod repeat;
 mod template;

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use hub_core::control::ArchiveRow;
-use hub_core::id::MessageId;
-use hub_core::port::HeldMessage;
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::port::{BacklogSize, HeldMessage};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::Reader;
 use crate::sqlite::column;
 use crate::sqlite::error::DbError;
-use crate::sqlite::table::{archive, held};
+use crate::sqlite::table::{archive, held, messages};
 
 /// An id begins with its creation time, so a range of ids selects by age.
 static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
@@ -21,6 +21,16 @@ static SELECT_HELD: LazyLock<String> = LazyLock::new(|| {
          WHERE h.id > ?1 AND h.id < ?2 AND (h.transaction_id IS NOT NULL OR h.check_path IS NOT NULL) \
          ORDER BY h.id LIMIT +?3",
         held::select_all()
+    )
+});
+
+/// `CROSS JOIN` keeps SQLite from reading all messages in the order of their targets.
+static SELECT_SIZES: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT m.target_service AS target, count(*) AS count, sum({}) AS bytes \
+         FROM held h CROSS JOIN messages m ON m.id = h.id \
+         WHERE h.transaction_id IS NOT NULL OR h.check_path IS NOT NULL GROUP BY m.target_service",
+        messages::size()
     )
 });
 
@@ -54,6 +64,25 @@ impl Reader {
             .await
             .map_err(DbError::sql("reading held messages"))?;
         rows.iter().map(held::read).collect()
+    }
+
+    /// How much is held for each target.
+    pub(in crate::sqlite) async fn held_sizes(&self) -> Result<Vec<(ServiceName, BacklogSize)>, DbError> {
+        let rows = sqlx::query(SELECT_SIZES.as_str()).fetch_all(&self.up_to_date_pool().await?).await;
+
+        let mut sizes = Vec::new();
+        for row in &rows.map_err(DbError::sql("counting held messages"))? {
+            // One damaged name must not stop the held messages of all targets.
+            let Ok(target) = column::parse(row, "target") else { continue };
+            sizes.push((
+                target,
+                BacklogSize {
+                    count: column::unsigned(row, "count")?,
+                    bytes: column::unsigned(row, "bytes")?,
+                },
+            ));
+        }
+        Ok(sizes)
     }
 
     /// The record of an ended transaction.

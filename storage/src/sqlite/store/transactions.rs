@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::future::try_join_all;
 use hub_core::control::ArchiveRow;
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Status;
-use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
+use hub_core::port::{BacklogSize, HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use uuid::Uuid;
@@ -71,6 +71,12 @@ impl TransactionStore for Store {
         limit: u32,
     ) -> Result<Vec<HeldMessage>, StoreError> {
         Ok(self.inner.ports.reader.held(before, after, limit).await?)
+    }
+
+    async fn held_sizes(&self, deadline: Instant) -> Result<Vec<(ServiceName, BacklogSize)>, StoreError> {
+        let ports = &self.inner.ports;
+        ports.replicator.read_barrier(deadline).await.map_err(read_error)?;
+        Ok(ports.reader.held_sizes().await?)
     }
 
     async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, deadline: Instant) -> Result<(), StoreError> {

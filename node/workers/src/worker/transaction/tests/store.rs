@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use hub_core::control::ArchiveRow;
-use hub_core::id::MessageId;
+use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::{HoldKind, Status};
-use hub_core::port::{HeldMessage, HoldResolution, StoreError, TransactionStore};
+use hub_core::port::{BacklogSize, HeldMessage, HoldResolution, StoreError, TransactionStore};
 use hub_core::time::Timestamp;
 use hub_core::transaction::TransactionId;
 use parking_lot::Mutex;
@@ -102,6 +102,10 @@ impl TransactionStore for Store {
         let open = held.values().filter(|(_, hold_end)| hold_end.is_none()).map(|(held, _)| held.clone());
         let due = open.filter(|held| held.created_at < before && after.is_none_or(|after| held.id > after));
         Ok(due.take(limit as usize).collect())
+    }
+
+    async fn held_sizes(&self, _: Instant) -> Result<Vec<(ServiceName, BacklogSize)>, StoreError> {
+        unreachable!("only the API admits held messages")
     }
 
     async fn write_archive(&self, groups: Vec<Vec<ArchiveRow>>, _: Instant) -> Result<(), StoreError> {
