@@ -15,6 +15,8 @@ export interface components {
       created_at: string;
       /** @description True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is that of the first response. */
       deleted?: boolean;
+      /** @description After a `wait`: why the last attempt failed. */
+      error_message?: string | null;
       /**
        * Format: uuid
        * @description Its id.
@@ -22,8 +24,11 @@ export interface components {
       id: string;
       /** @description True when an earlier request with the same key had sent it. */
       replayed?: boolean;
-      /** @description Its state: `pending` or `held` for a new message, and the present one for a repeat, unless it is `deleted`. */
+      /** @description Its state: `pending` or `held` for a new message, and the present one after a `wait` and for a repeat, unless it is `deleted`. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
+      /** @description After a `wait`: what the target said when the last attempt failed. Needs the scope `messages:read`. */
+      target_reason?: string | null;
+      waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
     /**
      * @description What a rule does with a call that it does not allow: `enforce` refuses it, and `report` only counts it.
@@ -1458,12 +1463,17 @@ export interface components {
        * @example message-hub breakers reset orders
        */
       action?: string | null;
+      /**
+       * @description With `refused`: the error code of the refusals.
+       * @example HUB-1103
+       */
+      code?: string | null;
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
        * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
        *     `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-       *     `access_denied`, `outbox`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       *     `access_denied`, `outbox`, `refused`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -2239,7 +2249,7 @@ export interface components {
       created_at: string;
       /** @description True for a repeat whose message has ended and is deleted. How it ended is unknown, and `status` is that of the first response. */
       deleted?: boolean;
-      /** @description Why it was not delivered. */
+      /** @description After a `wait`: why the last attempt failed. */
       error_message?: string | null;
       /**
        * Format: uuid
@@ -2251,6 +2261,9 @@ export interface components {
       reply?: components["schemas"]["ReplyView"] | null;
       /** @description Its state. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
+      /** @description After a `wait`: what the target said when the last attempt failed. Needs the scope `messages:read`. */
+      target_reason?: string | null;
+      waiting_for?: components["schemas"]["WaitingFor"] | null;
     };
     /** @description A page of messages, newest first, without their attempts. */
     MessagePage: {
@@ -2379,7 +2392,7 @@ export interface components {
       sender_service: string;
       /** @description Its current state. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
-      /** @description What the target of a dead letter said at the last attempt, as text. Left out if the contents are hidden. */
+      /** @description What the target said when the last attempt failed, as text. Left out if the contents are hidden. */
       target_reason?: string | null;
       /** @description Target service. */
       target_service: string;
@@ -3731,8 +3744,27 @@ export interface components {
     };
     /** @description Health of a service and each of its instances. */
     ServiceHealth: {
+      /** @description The state of its circuit breaker. Only a service that the hub pushes to has one. */
+      breaker?: (string | null) & (components["schemas"]["EffectiveState"] | unknown);
+      /** @description Whether it has a health check. If not, `passing` says only that its circuit breaker has not opened. Absent before 0.6. */
+      checked?: boolean;
       /** @description The instances. */
       instances: components["schemas"]["InstanceHealth"][];
+      /**
+       * Format: date-time
+       * @description When an attempt last succeeded; absent if no running node remembers one.
+       */
+      last_delivery_at?: string | null;
+      /**
+       * Format: date-time
+       * @description When an attempt last failed; absent if no running node remembers one.
+       */
+      last_failure_at?: string | null;
+      /**
+       * Format: date-time
+       * @description When a consumer last asked for messages; absent if no running node remembers that.
+       */
+      last_poll_at?: string | null;
       pause?: components["schemas"]["ServicePause"] | null;
       /** @description Deliveries are paused. */
       paused: boolean;

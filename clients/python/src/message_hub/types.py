@@ -1391,9 +1391,12 @@ class AcceptedView(TypedDict):
 
     created_at: str
     deleted: NotRequired[bool]
+    error_message: NotRequired[str | None]
     id: str
     replayed: NotRequired[bool]
     status: MessageStatus | str
+    target_reason: NotRequired[str | None]
+    waiting_for: NotRequired[WaitingFor | None]
 
 
 class AccessRule(TypedDict):
@@ -1757,6 +1760,7 @@ class Finding(TypedDict):
     """
 
     action: NotRequired[str | None]
+    code: NotRequired[str | None]
     explanation: str
     kind: str
     messages: int
@@ -1934,6 +1938,8 @@ class MessageOutcomeView(TypedDict):
     replayed: NotRequired[bool]
     reply: NotRequired[ReplyView | None]
     status: MessageStatus | str
+    target_reason: NotRequired[str | None]
+    waiting_for: NotRequired[WaitingFor | None]
 
 
 class NodeView(TypedDict):
@@ -2611,7 +2617,12 @@ class ServiceHealth(TypedDict):
     Health of a service and each of its instances.
     """
 
+    breaker: NotRequired[EffectiveState | str | None]
+    checked: NotRequired[bool]
     instances: list[InstanceHealth]
+    last_delivery_at: NotRequired[str | None]
+    last_failure_at: NotRequired[str | None]
+    last_poll_at: NotRequired[str | None]
     pause: NotRequired[ServicePause | None]
     paused: bool
     protected: bool
