@@ -95,6 +95,19 @@ pub(super) async fn knows_keys_for_a_day(harness: &Harness) -> CaseResult {
     Ok(())
 }
 
+pub(super) async fn replays_a_repeat_beside_another_body_with_its_key(harness: &Harness) -> CaseResult {
+    let first = harness.accept(with_key(harness.message(1, "sender", "target")?, "k", 1)).await?;
+    let other = with_key(harness.message(2, "sender", "target")?, "k", 2);
+    let repeat = with_key(harness.message(3, "sender", "target")?, "k", 1);
+
+    let results = harness.accept_all(vec![other, repeat], AcceptMode::Each).await?;
+
+    let ids: Vec<_> =
+        results.into_iter().map(|result| result.map(|accepted| (accepted.id, accepted.replayed))).collect();
+    ensure_eq!(ids, [Err(AcceptRefusal::KeyReused), Ok((first.id, true))], "the other body, and the repeat");
+    Ok(())
+}
+
 pub(super) async fn judges_a_batch_one_by_one(harness: &Harness) -> CaseResult {
     harness.accept(with_key(harness.message(1, "sender", "target")?, "k", 1)).await?;
     let mut batch = Vec::new();

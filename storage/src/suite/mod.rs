@@ -168,6 +168,7 @@ pub fn cases() -> Vec<Case> {
         accept::keeps_what_came,
         accept::repeats_an_id,
         accept::knows_keys_for_a_day,
+        accept::replays_a_repeat_beside_another_body_with_its_key,
         accept::judges_a_batch_one_by_one,
         accept::takes_an_atomic_batch_whole_or_not,
         accept::bounds_the_backlog,

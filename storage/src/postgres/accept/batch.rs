@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use hub_core::id::ServiceName;
-use hub_core::message::{NewMessage, Status};
+use hub_core::id::{MessageId, ServiceName};
+use hub_core::message::{Fingerprint, NewMessage, Status};
 use hub_core::port::{AcceptMode, AcceptRefusal, Accepted, BacklogBound, StoreError};
 use hub_core::time::Timestamp;
 use uuid::Uuid;
@@ -20,8 +20,8 @@ pub(super) enum RowOutcome {
     Existing { created_at: Timestamp, claimed: bool },
     /// The key was already used for the same body.
     Replayed { id: Uuid, created_at: Timestamp },
-    /// The key was already used for a different body.
-    KeyReused,
+    /// The key was already used for this message, with a different body.
+    KeyReused { id: Uuid, created_at: Timestamp, fingerprint: Fingerprint },
     /// The target's backlog is full.
     BacklogFull(BacklogBound),
     /// The server cannot store one of its texts.
@@ -32,7 +32,10 @@ pub(super) enum RowOutcome {
 
 impl RowOutcome {
     pub(super) const fn is_rejection(&self) -> bool {
-        matches!(self, Self::KeyReused | Self::BacklogFull(_) | Self::Unstorable | Self::NotReplaceable)
+        matches!(
+            self,
+            Self::KeyReused { .. } | Self::BacklogFull(_) | Self::Unstorable | Self::NotReplaceable
+        )
     }
 }
 
@@ -58,7 +61,31 @@ struct Duplicate {
     position: (usize, usize),
     original: usize,
     /// Set if it repeats a key, `None` if it repeats an id.
-    same_body: Option<bool>,
+    fingerprint: Option<Fingerprint>,
+    /// Whether it repeats the key with a different body.
+    conflicts: bool,
+}
+
+impl Duplicate {
+    fn result(&self, original: &PendingRow, retry_after: Duration) -> AcceptResult {
+        // The stored message decides, and it may have the body of this one.
+        if let Some(RowOutcome::KeyReused { id, created_at, fingerprint }) = original.outcome
+            && self.fingerprint == Some(fingerprint)
+        {
+            return Ok(Accepted {
+                id: MessageId(id),
+                status: initial_status(&original.message),
+                created_at,
+                replayed: true,
+            });
+        }
+
+        match accept_result(original, retry_after) {
+            Ok(_) | Err(AcceptRefusal::BatchRefused) if self.conflicts => Err(AcceptRefusal::KeyReused),
+            result => result
+                .map(|first| Accepted { replayed: self.fingerprint.is_some() || first.replayed, ..first }),
+        }
+    }
 }
 
 /// A flush in progress.
@@ -85,10 +112,11 @@ impl Batch {
                 let key = message.idempotency.as_ref();
                 let name = key.map(|key| (key.caller.clone(), key.key.clone()));
                 if let Some(original) = ids.get(&message.id).copied() {
-                    duplicates.push(Duplicate { position, original, same_body: None });
-                } else if let Some((original, fingerprint)) = name.as_ref().and_then(|name| keys.get(name)) {
-                    let same_body = key.map(|key| key.fingerprint == *fingerprint);
-                    duplicates.push(Duplicate { position, original: *original, same_body });
+                    duplicates.push(Duplicate { position, original, fingerprint: None, conflicts: false });
+                } else if let Some((original, first)) = name.as_ref().and_then(|name| keys.get(name)) {
+                    let fingerprint = key.map(|key| key.fingerprint);
+                    let conflicts = fingerprint != Some(*first);
+                    duplicates.push(Duplicate { position, original: *original, fingerprint, conflicts });
                 } else {
                     ids.insert(message.id, rows.len());
                     if let (Some(name), Some(key)) = (name, key) {
@@ -118,7 +146,7 @@ impl Batch {
     /// Whether a row was refused, or repeats a key with a different body. Either makes an atomic batch fail.
     pub(super) fn has_rejection(&self) -> bool {
         let refused = self.rows.iter().any(|row| row.outcome.as_ref().is_some_and(RowOutcome::is_rejection));
-        refused || self.duplicates.iter().any(|duplicate| duplicate.same_body == Some(false))
+        refused || self.duplicates.iter().any(|duplicate| duplicate.conflicts)
     }
 
     /// Whether nothing is left to be written.
@@ -146,12 +174,7 @@ impl Batch {
         };
         for duplicate in &self.duplicates {
             let Some(original) = self.rows.get(duplicate.original) else { continue };
-            let result = match duplicate.same_body {
-                Some(false) => Err(AcceptRefusal::KeyReused),
-                same => accept_result(original, retry_after)
-                    .map(|first| Accepted { replayed: same.is_some() || first.replayed, ..first }),
-            };
-            put(duplicate.position, result);
+            put(duplicate.position, duplicate.result(original, retry_after));
         }
         for row in &self.rows {
             put(row.position, accept_result(row, retry_after));
@@ -167,7 +190,7 @@ fn accept_result(row: &PendingRow, retry_after: Duration) -> AcceptResult {
     let message = &row.message;
     let accepted = |created_at| Accepted {
         id: message.id,
-        status: if message.hold.is_some() { Status::Held } else { Status::Pending },
+        status: initial_status(message),
         created_at,
         replayed: false,
     };
@@ -178,15 +201,19 @@ fn accept_result(row: &PendingRow, retry_after: Duration) -> AcceptResult {
         Some(RowOutcome::Inserted) => Ok(accepted(message.created_at)),
         Some(RowOutcome::Existing { created_at, .. }) => Ok(accepted(*created_at)),
         Some(RowOutcome::Replayed { id, created_at }) => {
-            Ok(Accepted { id: hub_core::id::MessageId(*id), replayed: true, ..accepted(*created_at) })
+            Ok(Accepted { id: MessageId(*id), replayed: true, ..accepted(*created_at) })
         }
-        Some(RowOutcome::KeyReused) => Err(AcceptRefusal::KeyReused),
+        Some(RowOutcome::KeyReused { .. }) => Err(AcceptRefusal::KeyReused),
         Some(RowOutcome::BacklogFull(bound)) => Err(backlog_full(&message.target, *bound, retry_after)),
         Some(RowOutcome::Unstorable) => Err(AcceptRefusal::Unstorable),
         Some(RowOutcome::NotReplaceable) => Err(AcceptRefusal::NotReplaceable),
         // This happens only in an atomic batch that was refused before it was written.
         None => Err(AcceptRefusal::BatchRefused),
     }
+}
+
+const fn initial_status(message: &NewMessage) -> Status {
+    if message.hold.is_some() { Status::Held } else { Status::Pending }
 }
 
 fn backlog_full(target: &ServiceName, bound: BacklogBound, retry_after: Duration) -> AcceptRefusal {

@@ -34,7 +34,7 @@ struct FoundById {
 struct FoundByKey {
     id: Uuid,
     accepted_at: Timestamp,
-    fingerprint: Vec<u8>,
+    fingerprint: Fingerprint,
 }
 
 /// Returns outcomes for the `rows` that already exist, found by id or else by key.
@@ -59,7 +59,7 @@ pub(super) async fn find_existing(
         let at = row::time(row, "created_at")?;
         if row::get(row, "by_key")? {
             let id = row::get(row, "id")?;
-            let fingerprint = row::get(row, "fingerprint")?;
+            let fingerprint = Fingerprint(row::get(row, "fingerprint")?);
             by_key.insert(requested_id, FoundByKey { id, accepted_at: at, fingerprint });
         } else {
             let owner: Option<i64> = row::get(row, "owner")?;
@@ -75,10 +75,14 @@ pub(super) async fn find_existing(
             (Some(existing), ..) => {
                 RowOutcome::Existing { created_at: existing.created_at, claimed: existing.claimed }
             }
-            (None, Some(first), Some(key)) if first.fingerprint == key.fingerprint.0 => {
+            (None, Some(first), Some(key)) if first.fingerprint == key.fingerprint => {
                 RowOutcome::Replayed { id: first.id, created_at: first.accepted_at }
             }
-            (None, Some(_), _) => RowOutcome::KeyReused,
+            (None, Some(first), _) => RowOutcome::KeyReused {
+                id: first.id,
+                created_at: first.accepted_at,
+                fingerprint: first.fingerprint,
+            },
             (None, None, _) => continue,
         };
         outcomes.insert(id, outcome);
