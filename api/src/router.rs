@@ -45,7 +45,9 @@ pub fn router(hub: Arc<Hub>) -> Router {
         .route("/openapi.json", get(serve))
         .merge(swagger::routes().layer(from_fn_with_state(Arc::clone(&hub), require_open_docs)))
         .fallback(not_found)
-        .method_not_allowed_fallback(|| async { StatusCode::METHOD_NOT_ALLOWED });
+        .method_not_allowed_fallback(|_caller: Result<Caller, Problem>| async {
+            StatusCode::METHOD_NOT_ALLOWED
+        });
     with_middleware(router, &hub).with_state(hub)
 }
 
@@ -99,8 +101,8 @@ async fn home(State(hub): State<Arc<Hub>>) -> Response {
     }
 }
 
-/// The problem for a path without a route.
-async fn not_found(uri: Uri) -> Problem {
+/// The problem for a path without a route. Like a wrong method, it needs no token, but the refusal is counted for its holder.
+async fn not_found(_caller: Result<Caller, Problem>, uri: Uri) -> Problem {
     let slash = uri.path().len() > 1 && uri.path().ends_with('/');
     let hint = if slash { ": leave out the slash at its end" } else { "" };
     Problem::new(code::NO_ROUTE, format!("nothing is served under this path{hint}"))

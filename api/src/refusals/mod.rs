@@ -67,8 +67,17 @@ pub(crate) fn count(stats: &Recorder, route: &str, request: &CompletedRequest<'_
 }
 
 fn is_work(route: &str, request: &CompletedRequest<'_>) -> bool {
+    // A write that has missed its route was meant as work, unless it comes from a scanner.
+    if request.problems.iter().any(is_misrouted) {
+        return request.caller.is_some() && !request.method.is_safe();
+    }
+
     let is_dry_run = || Params::from_uri(request.uri).is_ok_and(|mut params| params.flag("dry_run"));
     WORK_CALLS.iter().any(|(method, path)| method == request.method && *path == route) && !is_dry_run()
+}
+
+fn is_misrouted(problem: &Problem) -> bool {
+    [code::NO_ROUTE, code::METHOD].contains(&problem.code())
 }
 
 /// Of the hub's own failures, only overload has no finding of its own.
@@ -89,6 +98,9 @@ fn sender(request: &CompletedRequest<'_>, problem: &Problem) -> RefusedSender {
 /// A detail can quote the request. Without a signed token, that would let anyone write into the overview.
 fn reason(request: &CompletedRequest<'_>, problem: &Problem) -> String {
     match (request.caller, request.origin) {
+        (Some(_), _) if is_misrouted(problem) => {
+            format!("{} {}: {}", request.method, request.uri.path(), problem.summary())
+        }
         (Some(_), _) => problem.summary(),
         (None, Some(PeerAddr(from))) => format!("{}, from {from}", problem.title().to_lowercase()),
         (None, None) => problem.title().to_lowercase(),

@@ -176,3 +176,16 @@ async fn the_traffic_of_each_minute_is_shown() {
     assert_eq!(minutes.as_array().unwrap().len(), 1);
     assert_eq!((&minutes[0]["accepted"], &minutes[0]["delivered"]), (&json!(1), &json!(0)));
 }
+
+#[tokio::test]
+async fn a_sender_that_does_not_answer_its_check_back_is_named() {
+    let harness = Harness::with_stock().await;
+    harness.send("?hold", json!({"target_service": "stock", "check": {"path": "/check"}})).await.expect(202);
+    let undecided = ("undecided".to_owned(), "shop".to_owned(), 0);
+
+    for (seconds, is_named) in [(89, false), (90, true)] {
+        harness.fakes.clock.0.store(NOW_MS + seconds * 1_000, std::sync::atomic::Ordering::SeqCst);
+
+        assert_eq!(findings(&overview(&harness).await).contains(&undecided), is_named, "after {seconds} s");
+    }
+}

@@ -111,3 +111,19 @@ async fn reads_dry_runs_and_commands_of_operators_are_not_counted() {
 
     assert_eq!(findings(&harness).await, [Value::Null; 0]);
 }
+
+#[tokio::test]
+async fn a_send_with_a_wrong_path_or_method_is_counted_if_it_has_a_token() {
+    let harness = Harness::new();
+    let shop = token("shop", &[Scope::MessagesSend]);
+
+    harness.raw(Call::post("/api/v1/message").token(&shop)).await.expect(404);
+    harness.raw(Call::put("/api/v1/messages").token(&shop)).await.expect(405);
+    harness.raw(Call::post("/login.php")).await.expect(404);
+
+    assert_eq!(
+        series(&harness).await,
+        [r#"{code="HUB-1007",sender="shop"} 1"#, r#"{code="HUB-1008",sender="shop"} 1"#]
+    );
+    assert!(findings(&harness).await[0]["explanation"].as_str().unwrap().contains("POST /api/v1/message:"));
+}

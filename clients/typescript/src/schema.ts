@@ -1473,7 +1473,7 @@ export interface components {
       /**
        * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
        *     `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-       *     `access_denied`, `outbox`, `refused`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       *     `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;

@@ -169,7 +169,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Names the sender of a refused message. An administrator's token sends for many services, so it does not tell which.
+    /// Names the sender of a refused message or saga. An administrator's token sends for many services, so it does not tell which.
     pub(crate) fn attribute(&self, problem: &mut Problem, text: &str) {
         if self.caller.0.has_scope(Scope::MessagesAdmin)
             && let Some(sender) =

@@ -52,8 +52,10 @@ async fn find_excess(
 }
 
 fn problem(message: NewMessage, bound: BacklogBound) -> Problem {
-    let detail =
-        format!("{bound} are held for {}: their senders or transactions must decide first", message.target);
+    let detail = format!(
+        "{bound} are held for {0}, and wait for a decision: see `message-hub messages list --status held --target {0}`",
+        message.target
+    );
     Problem::from(AcceptRefusal::BacklogFull { target: message.target, bound, retry_after: MAX_AGE })
         .with_detail(detail)
 }

@@ -57,14 +57,15 @@ pub(super) async fn add_causes(
         append_target_reason(hub, caller, saga.current.message, &mut finding.explanation).await;
     }
 
-    for finding in findings.iter_mut().take(MAX_RETRYING_SERVICES) {
-        let (name, status) = match (&finding.service, &*finding.kind, finding.severity) {
-            (Some(name), "dead_letters", _) => (name, Status::DeadLetter),
-            (Some(name), "circuit_breaker", Severity::Critical) => (name, Status::Retrying),
-            _ => continue,
-        };
+    let failing = findings.iter_mut().filter_map(|finding| match (&*finding.kind, finding.severity) {
+        ("dead_letters", _) => Some((finding, Status::DeadLetter)),
+        ("circuit_breaker", Severity::Critical) => Some((finding, Status::Retrying)),
+        _ => None,
+    });
 
-        if let Some(last) = hub.store_call(hub.deadline(), newest(hub, name, status)).await?
+    for (finding, status) in failing.take(MAX_RETRYING_SERVICES) {
+        if let Some(name) = &finding.service
+            && let Some(last) = hub.store_call(hub.deadline(), newest(hub, name, status)).await?
             && let Some(error) = &last.error_message
         {
             finding.explanation.push_str(&format!("; last error: {error}"));

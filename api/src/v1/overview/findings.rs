@@ -48,7 +48,7 @@ pub enum Severity {
 pub struct Finding {
     /// `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
     /// `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-    /// `access_denied`, `outbox`, `refused`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+    /// `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
     #[schema(value_type = String, example = "circuit_breaker")]
     pub kind: Cow<'static, str>,
     /// `critical`, `warning` or `notice`.
@@ -432,8 +432,13 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
     if let Some((record, finding)) = found {
         return Some(finding.service(name, backlog.depth, record.opened_at()));
     }
-    if let Some(wait) = inputs.waits.get(name).filter(|wait| **wait >= SLOW_THRESHOLD) {
-        return Some(backlog_finding(inputs, service?, backlog, *wait));
+    if let Some((service, &wait)) = service.zip(inputs.waits.get(name)) {
+        // Messages with a short time to live expire before they have waited for long.
+        let unpolled_for =
+            inputs.polls.unpolled_since(service, backlog, wait).map(|since| inputs.now.since(since));
+        if wait >= SLOW_THRESHOLD || unpolled_for >= Some(SLOW_THRESHOLD) {
+            return Some(backlog_finding(inputs, service, backlog, wait));
+        }
     }
     let service =
         service.filter(|service| ServiceStatus::of(service, inputs.state) == ServiceStatus::Critical)?;
@@ -579,6 +584,8 @@ fn dead_letters_finding(name: &ServiceName, backlog: &Backlog) -> Option<Finding
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use hub_core::breaker::Phase;
     use hub_core::control::{Command, Formats, Gone, HealthChange};
     use hub_core::id::NodeId;
@@ -676,6 +683,29 @@ mod tests {
         let unpolled = "stock has no consumer: nobody has polled for its messages";
         assert_eq!(finding(0), (unpolled.to_owned(), Some(at(0))));
         assert_eq!(finding(1), ("stock does not keep up with its messages".to_owned(), Some(at(540))));
+    }
+
+    #[test]
+    fn a_missing_consumer_is_found_although_its_messages_expire_within_seconds() {
+        let name: ServiceName = "stock".parse().unwrap();
+        let mut state = with_stock(CheckKind::None, Vec::new());
+        Arc::make_mut(state.services.get_mut(&name).unwrap()).delivery.mode = DeliveryMode::Pull;
+
+        for (second, is_found) in [(59, false), (60, true)] {
+            let found = find(&Inputs {
+                state: &state,
+                backlogs: &BTreeMap::new(),
+                waits: &BTreeMap::from([(name.clone(), Duration::from_secs(10))]),
+                polls: &Polls::default(),
+                bottlenecks: &Bottlenecks::new(),
+                cluster: &cluster(&[1]),
+                is_fragile: false,
+                readiness: &Readiness::default(),
+                now: at(second),
+            });
+
+            assert_eq!(found.iter().any(|finding| finding.explanation.contains("has no consumer")), is_found);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod failures;
 mod findings;
 mod refusals;
 mod shared_limits;
+mod undecided;
 mod unknown_transactions;
 
 use std::collections::BTreeMap;
@@ -133,6 +134,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     findings.extend(failures::retry_findings(&hub, &caller, &backlogs, &findings).await);
     findings.extend(blocked_key_findings(&hub, &backlogs).await);
     if messages.is_some() {
+        findings.extend(undecided::findings(&hub).await);
         findings.extend(unknown_transactions::finding(&hub, &control.state).await);
     }
     findings.extend(outbox_findings(&current.outboxes, hub.clock.now()));

@@ -97,7 +97,11 @@ pub(super) async fn start(
         return respond(&hub, &caller, first, true, long_poll).await;
     }
 
-    let definition = Arc::new(input.admit(&Admission::immediate(&hub, &caller, &trace), key).await?);
+    let admission = Admission::immediate(&hub, &caller, &trace);
+    let definition = Arc::new(input.admit(&admission, key).await.map_err(|mut problem| {
+        admission.attribute(&mut problem, &String::from_utf8_lossy(&body.bytes));
+        problem
+    })?);
     drop(body);
     let targets: Vec<_> = definition.steps.iter().map(|step| &step.action.target).collect();
     let rate_limits = check_rate_limits(&hub, &caller, targets.into_iter(), true).await?;
