@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hub_core::access::Principal;
 use hub_core::control::{self, Formats, State};
 use hub_core::error::{FieldError, code};
 use hub_core::id::{MessageId, RequestId, ServiceName};
@@ -25,13 +26,12 @@ use tokio_util::sync::CancellationToken;
 use crate::audit_quota::AuditQuota;
 use crate::auth::Access;
 use crate::current_stats::CurrentStats;
-use crate::extract::Caller;
 use crate::held_counts::HeldCounts;
 use crate::load::{LoadShedder, ShedClass};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::problem::Problem;
-use crate::refusals::RefusalCollector;
+use crate::refusal_metrics::RefusalCollector;
 use crate::request_log::RequestLog;
 use crate::traffic::Traffic;
 use crate::wait_slots::{WaitSlot, WaitSlots};
@@ -48,6 +48,9 @@ pub type UrlPolicy = Arc<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 /// How long to wait for a port after its deadline, before its outcome counts as unknown.
 const PORT_GRACE: Duration = Duration::from_millis(500);
+
+/// [`Hub::cached_stats`] asks the nodes at most this often, however many clients call.
+const STATS_TTL: Duration = Duration::from_secs(1);
 
 /// The ports and settings of the API.
 pub struct Ports {
@@ -126,7 +129,7 @@ pub struct Hub {
     pub(crate) stats: Recorder,
     pub(crate) node_stats: Arc<dyn NodeStats>,
     /// What the nodes have last said, and when.
-    pub(crate) current_stats: tokio::sync::Mutex<Option<(Instant, Arc<CurrentStats>)>>,
+    current_stats: tokio::sync::Mutex<Option<(Instant, Arc<CurrentStats>)>>,
     pub(crate) held_counts: tokio::sync::Mutex<HeldCounts>,
     pub(crate) backups: Arc<dyn Backups>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -211,7 +214,7 @@ impl Hub {
 
     /// Updates the metric of the outboxes from the reports of all nodes.
     pub async fn sample_outboxes(&self) {
-        self.metrics.set_outboxes(&CurrentStats::read(self).await.outboxes);
+        self.metrics.set_outboxes(&self.read_stats().await.outboxes);
     }
 
     /// Reads the counters of messages for the overview and the statistics. Call this once a minute.
@@ -225,8 +228,28 @@ impl Hub {
         Ok(())
     }
 
+    /// Asks all nodes what they know about the present.
+    pub(crate) async fn read_stats(&self) -> CurrentStats {
+        let now = self.clock.now();
+        CurrentStats::read(&*self.node_stats, &self.cluster.status().nodes, now).await
+    }
+
+    /// The same, for routes that programs call often.
+    pub(crate) async fn cached_stats(&self) -> Arc<CurrentStats> {
+        let mut cached = self.current_stats.lock().await;
+        if let Some((at, stats)) = &*cached
+            && self.clock.instant().saturating_duration_since(*at) < STATS_TTL
+        {
+            return Arc::clone(stats);
+        }
+
+        let stats = Arc::new(self.read_stats().await);
+        *cached = Some((self.clock.instant(), Arc::clone(&stats)));
+        stats
+    }
+
     /// A slot for a client that waits for changes; refused if none is free.
-    pub(crate) fn acquire_watch_slot(&self, caller: &Caller) -> Result<WaitSlot, Problem> {
+    pub(crate) fn acquire_watch_slot(&self, caller: &Principal) -> Result<WaitSlot, Problem> {
         if let Some(slot) = self.watches.acquire(caller, self.options.get().watch_limit()) {
             return Ok(slot);
         }

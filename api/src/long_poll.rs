@@ -44,7 +44,8 @@ impl<'a> LongPoll<'a> {
             let detail = "too many requests are waiting for messages on this node";
             Problem::new(code::OVERLOADED, detail).retry_after(Duration::from_secs(1))
         };
-        let acquire = || hub.long_polls.acquire(caller, hub.options.get().max_in_flight).ok_or_else(refuse);
+        let acquire =
+            || hub.long_polls.acquire(&caller.0, hub.options.get().max_in_flight).ok_or_else(refuse);
         let slot = (seconds > 0).then(acquire).transpose()?;
 
         Ok(Self {

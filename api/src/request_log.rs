@@ -8,9 +8,9 @@ use hub_core::error::Code;
 use hub_core::log_throttle::LogThrottle;
 use hub_core::reloadable::Reloadable;
 
-use crate::extract::{PeerAddr, Trace};
 use crate::options::Options;
 use crate::problem::Problem;
+use crate::trace::{PeerAddr, Trace};
 
 /// Beyond this many kinds of refusals at a time, all callers share the line of a code.
 const MAX_REJECTION_KEYS: usize = 100;

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use hub_core::access::Principal;
 use hub_core::limit::OwnerUsage;
 use parking_lot::Mutex;
-
-use crate::extract::Caller;
 
 /// The slots in use.
 #[derive(Debug, Default)]
@@ -20,8 +19,8 @@ pub(crate) struct WaitSlot {
 
 impl WaitSlots {
     /// `None` if the limit leaves no room for this caller.
-    pub(crate) fn acquire(&self, caller: &Caller, limit: usize) -> Option<WaitSlot> {
-        let subject: Arc<str> = caller.0.subject.as_str().into();
+    pub(crate) fn acquire(&self, caller: &Principal, limit: usize) -> Option<WaitSlot> {
+        let subject: Arc<str> = caller.subject.as_str().into();
         let mut usage = self.0.lock();
         if !usage.has_room(limit, Some(&subject), 1) {
             return None;

@@ -2,6 +2,7 @@
 
 mod cache;
 mod claims;
+mod crypto;
 mod error;
 mod keys;
 mod refresh;
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use claims::ClaimNames;
+pub use crypto::install_crypto;
 pub use error::TokenError;
 use hub_core::access::{Principal, Scope};
 pub use keys::{KeyError, KeySet};
@@ -41,10 +43,4 @@ impl Access {
             ..Principal::default()
         }))
     }
-}
-
-/// Chooses the one crypto library for tokens. Safe to call more than once.
-pub fn install_crypto() {
-    // An error only means that a provider is already installed, and this build has only one.
-    let _already = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
 }

@@ -44,7 +44,7 @@ struct IssuedClaims<'a> {
 /// # Errors
 /// When signing fails.
 pub fn issue(secret: &[u8], grant: &Grant<'_>) -> Result<String, jsonwebtoken::errors::Error> {
-    super::install_crypto();
+    super::crypto::install_crypto();
     let words: Vec<&str> = grant.scopes.iter().map(|scope| scope.as_str()).collect();
     let claims = IssuedClaims {
         sub: grant.subject,

@@ -22,7 +22,7 @@ pub struct Verifier {
 impl Verifier {
     /// A verifier with its first keys, and without named issuers.
     pub fn new(keys: KeySet, requirements: Requirements) -> Self {
-        super::install_crypto();
+        super::crypto::install_crypto();
         let trust = Trust { keys: Arc::new(keys), requirements, ..Trust::default() };
         Self { trust: Mutex::new(Arc::new(trust)), cache: TokenCache::default() }
     }

@@ -3,20 +3,16 @@
 mod polls;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use hub_core::id::ServiceName;
-use hub_core::port::{NodeStatus, PeerQueryError};
+use hub_core::port::{NodeStats, NodeStatus, PeerQueryError};
 use hub_core::stats::{Bottlenecks, NodeReport, Outboxes, Query, RefusalCount, Report};
 use hub_core::time::Timestamp;
 
 pub(crate) use self::polls::Polls;
-use crate::hub::Hub;
 
-/// The nodes are asked at most this often, however many clients call.
-const CACHE_TTL: Duration = Duration::from_secs(1);
 /// How long to wait for a node's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -32,12 +28,10 @@ pub(crate) struct CurrentStats {
 
 impl CurrentStats {
     /// Asks all nodes. One that does not answer is left out.
-    pub(crate) async fn read(hub: &Hub) -> Self {
-        let now = hub.clock.now();
-        let nodes = hub.cluster.status().nodes;
-        let reports = fetch_reports(hub, &nodes, &Query::current(now)).await;
-        let polls = Polls::of(&nodes, &reports, now);
-        let outboxes = outboxes(&nodes, &reports);
+    pub(crate) async fn read(stats: &dyn NodeStats, nodes: &[NodeStatus], now: Timestamp) -> Self {
+        let reports = fetch_reports(stats, nodes, &Query::current(now)).await;
+        let polls = Polls::of(nodes, &reports, now);
+        let outboxes = outboxes(nodes, &reports);
         let refusals =
             RefusalCount::sum(reports.iter().flatten().flat_map(|report| report.traffic.refusals.clone()));
 
@@ -56,20 +50,6 @@ impl CurrentStats {
             refusals,
         }
     }
-
-    /// For routes that programs call often.
-    pub(crate) async fn cached(hub: &Hub) -> Arc<Self> {
-        let mut cached = hub.current_stats.lock().await;
-        if let Some((at, stats)) = &*cached
-            && hub.clock.instant().saturating_duration_since(*at) < CACHE_TTL
-        {
-            return Arc::clone(stats);
-        }
-
-        let stats = Arc::new(Self::read(hub).await);
-        *cached = Some((hub.clock.instant(), Arc::clone(&stats)));
-        stats
-    }
 }
 
 /// From the report of each node.
@@ -86,16 +66,20 @@ pub(crate) fn outboxes(nodes: &[NodeStatus], reports: &[Result<NodeReport, PeerQ
 
 /// The report of each node, in their order.
 pub(crate) async fn fetch_reports(
-    hub: &Hub,
+    stats: &dyn NodeStats,
     nodes: &[NodeStatus],
     query: &Query,
 ) -> Vec<Result<NodeReport, PeerQueryError>> {
-    join_all(nodes.iter().map(|node| fetch_report(hub, node, query))).await
+    join_all(nodes.iter().map(|node| fetch_report(stats, node, query))).await
 }
 
-async fn fetch_report(hub: &Hub, node: &NodeStatus, query: &Query) -> Result<NodeReport, PeerQueryError> {
+async fn fetch_report(
+    stats: &dyn NodeStats,
+    node: &NodeStatus,
+    query: &Query,
+) -> Result<NodeReport, PeerQueryError> {
     if !node.live {
         return Err(PeerQueryError::Unreachable);
     }
-    hub.node_stats.report(node.id, query, REPORT_TIMEOUT).await
+    stats.report(node.id, query, REPORT_TIMEOUT).await
 }

@@ -13,10 +13,10 @@ use hub_core::id::ServiceName;
 use hub_core::message::{Message, Record};
 
 use super::cookie::session_token;
-use super::trace::CallerSlot;
 use crate::auth::{Access, TokenError};
 use crate::hub::Hub;
 use crate::problem::Problem;
+use crate::trace::CallerSlot;
 
 /// After this time, a node has asked again for the keys of an identity provider that did not answer.
 const JWKS_RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -7,7 +7,6 @@ mod cookie;
 mod half_close;
 mod params;
 mod tenant;
-mod trace;
 
 pub(crate) use body::{
     MediaType, has_no_body, is_json, read_body, read_optional_body, read_priority_body, reject_body,
@@ -23,4 +22,3 @@ pub(crate) use params::{
     transaction_id,
 };
 pub(crate) use tenant::without_tenants;
-pub(crate) use trace::{CallerSlot, PeerAddr, REQUEST_ID, Trace};

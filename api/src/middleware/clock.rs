@@ -6,8 +6,8 @@ use hub_core::port::ReadError;
 
 use crate::hub::Hub;
 use crate::port_errors::unsettled_clock;
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
-use crate::v1::PREFIX;
 
 /// Writes to these routes store nothing, and work without a leader.
 const LOCAL_ROUTES: [&str; 2] = ["/session", "/relay-reports"];

@@ -29,13 +29,13 @@ pub(crate) use self::not_modified::SkipNotModified;
 use self::not_modified::handle_if_none_match;
 pub(crate) use self::page::with_page_context;
 use self::page::{PAGE, PageContext, PageRejection};
-use crate::extract::{CallerSlot, PeerAddr, REQUEST_ID, Trace};
 use crate::hub::Hub;
 use crate::long_poll::WaitTime;
 use crate::problem::{ItemProblems, PROBLEM_JSON, Problem};
 use crate::refusals;
 use crate::request_log::CompletedRequest;
 use crate::sse::{is_stream_request, retry_later_stream};
+use crate::trace::{CallerSlot, PeerAddr, REQUEST_ID, Trace};
 
 /// Puts the layers that every request passes around a router.
 pub(crate) fn with_middleware<S: Clone + Send + Sync + 'static>(

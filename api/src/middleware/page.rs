@@ -9,8 +9,8 @@ use axum::response::Response;
 use hub_core::error::code;
 use parking_lot::Mutex;
 
-use crate::extract::{CallerSlot, Trace};
 use crate::problem::Problem;
+use crate::trace::{CallerSlot, Trace};
 
 tokio::task_local! {
     /// The page for people that this task makes.

@@ -17,7 +17,8 @@ use hub_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-use super::{ServerOptions, raw};
+use super::options::ServerOptions;
+use super::raw;
 use crate::extract::HalfClose;
 use crate::problem::Problem;
 

@@ -20,9 +20,9 @@ use hub_core::id::{RequestId, ServiceName};
 use hub_core::port::Consistency;
 use hub_core::registry::Service;
 
-use super::PREFIX;
 use crate::extract::{Caller, Params, reject_body, reject_preconditions, request_id};
 use crate::hub::Hub;
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
 
 /// `Hub-Revision`: the log index that was read or written.

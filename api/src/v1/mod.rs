@@ -3,6 +3,7 @@
 mod access;
 mod admission;
 pub mod audit;
+mod backlogs;
 pub mod circuit_breaker;
 pub mod cluster;
 pub(crate) mod consumer;
@@ -11,18 +12,24 @@ pub mod dead_letter;
 mod erasure;
 pub mod job;
 mod label;
+mod limited_by;
 pub mod message;
 mod name_use;
+mod note;
 pub mod overview;
 mod ownership;
 mod page;
+mod request_hash;
 mod revocation;
 mod saga;
 mod schedule;
 mod search;
 pub mod service;
 pub(crate) mod session;
+mod severity;
+mod signing_secret;
 pub(crate) mod stats;
+mod target_reason;
 mod timeline;
 mod topic;
 pub mod transaction;
@@ -34,9 +41,6 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 
 use crate::hub::Hub;
-
-/// The prefix of every path of this version.
-pub(crate) const PREFIX: &str = "/api/v1";
 
 /// All calls, with their descriptions.
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
@@ -62,7 +66,5 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .merge(session::routes())
 }
 
-mod request_hash;
-mod target_reason;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -84,7 +84,7 @@ pub(crate) async fn watch<W: WatchSource>(
     source: W,
 ) -> Result<Response, Problem> {
     let streams = accepts_event_stream(headers);
-    let slot = hub.acquire_watch_slot(&caller)?;
+    let slot = hub.acquire_watch_slot(&caller.0)?;
     read(hub, query.consistency).await?;
     let last = headers.get(LAST_EVENT_ID).filter(|_| streams).and_then(|value| value.to_str().ok());
     let since = last.and_then(|text| text.parse().ok()).or(query.index);

@@ -18,10 +18,11 @@ use hub_core::transaction::TransactionId;
 
 use super::attach::bind_to_transaction;
 use super::repeat::match_repeats;
-use crate::extract::{Caller, Trace, fingerprint, without_tenants};
+use crate::extract::{Caller, fingerprint, without_tenants};
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
+use crate::trace::Trace;
 use crate::v1::transaction_lookup::may_send_in;
 
 /// How long a fresh read of the registry may take, when this node does not know a target.

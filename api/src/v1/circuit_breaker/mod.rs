@@ -7,6 +7,7 @@ mod operate;
 mod read;
 mod view;
 mod watch;
+mod window;
 
 use std::sync::Arc;
 
@@ -16,13 +17,13 @@ use utoipa_axum::routes;
 pub(super) use config::{apply_settings, read_settings, with_api_field_name};
 pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
 pub(super) use live::ejected_instances;
-pub use live::{RestView, WindowStatus, WindowView};
 pub(super) use operate::end_cooldowns;
 pub use view::{
-    BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerPage, BreakerSettings, BreakerView, CauseView,
-    CountsView, EffectiveState, ModeView, ProbeView, StandView, StateView, VoteView,
+    BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerPage, BreakerSettings, BreakerView,
+    EffectiveState, ModeView, ProbeView, StandView, StateView, VoteView,
 };
 pub use watch::BreakersWatch;
+pub use window::{CauseView, CountsView, RestView, WindowStatus, WindowView};
 
 use crate::hub::Hub;
 

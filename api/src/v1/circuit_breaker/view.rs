@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hub_core::breaker::{BreakerVote, Cause, Config, Counts, Mode, Phase, Probe, Record, State, Vote};
+use hub_core::breaker::{BreakerVote, Config, Mode, Phase, Probe, Record, State, Vote};
 use hub_core::control;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::Backlog;
@@ -10,7 +10,7 @@ use hub_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::live::WindowView;
+use super::window::{CauseView, CountsView, WindowView};
 
 /// The state of a breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -323,48 +323,6 @@ pub enum StandView {
     Unhealthy,
     /// The target is healthy: the node objects to opening.
     Healthy,
-}
-
-/// Why a node calls a target unhealthy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum CauseView {
-    /// Too many consecutive failures.
-    Consecutive,
-    /// Too large a share of failed calls.
-    FailureRate,
-    /// Too large a share of slow calls.
-    SlowRate,
-}
-
-impl From<Cause> for CauseView {
-    fn from(cause: Cause) -> Self {
-        match cause {
-            Cause::Consecutive => Self::Consecutive,
-            Cause::FailureRate => Self::FailureRate,
-            Cause::SlowRate => Self::SlowRate,
-        }
-    }
-}
-
-/// Calls in one window, as one node counted them.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct CountsView {
-    /// All calls whose result says something about the target.
-    pub calls: u32,
-    /// Calls that failed or were throttled.
-    pub failures: u32,
-    /// Calls that took too long.
-    pub slow: u32,
-    /// Failures since the last success.
-    pub consecutive: u32,
-}
-
-impl From<Counts> for CountsView {
-    fn from(counts: Counts) -> Self {
-        let Counts { calls, failures, slow, consecutive } = counts;
-        Self { calls, failures, slow, consecutive }
-    }
 }
 
 /// One node's vote on the target.

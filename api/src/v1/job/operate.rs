@@ -21,8 +21,8 @@ use super::{JobKind, JobPreview, JobView, job_id};
 use crate::extract::{Caller, Params, read_body, reject_preconditions};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
-use crate::v1::PREFIX;
 use crate::v1::control::{ChangeRequest, ChangeResult, unexpected_reply};
 use crate::v1::message::find;
 

@@ -19,11 +19,12 @@ use utoipa::ToSchema;
 
 use super::AcceptedView;
 use super::batch_body::{split_json, split_lines};
-use crate::extract::{Caller, MediaType, Params, Trace, idempotency_key, read_body};
+use crate::extract::{Caller, MediaType, Params, idempotency_key, read_body};
 use crate::hub::Hub;
 use crate::json;
 use crate::load::ShedClass;
 use crate::problem::{self, ItemProblems, Problem};
+use crate::trace::Trace;
 use crate::v1::admission::{
     AcceptOutcome, Admission, CommitScope, DryRun, RateLimitDecision, accept, attach_accepted,
     check_rate_limits, mark_replayed,

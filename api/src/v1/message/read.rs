@@ -23,7 +23,6 @@ use super::search::{FoundMessages, search};
 use super::view::{CancelledView, message_response, search_response};
 use super::waiting::{HeldBy, explain_expiry, joined_transaction, service_blocker, waiting_for};
 use super::{MessagePage, MessageView, WaitingFor};
-use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, HalfClose, Params, message_id};
 use crate::hub::Hub;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
@@ -32,7 +31,7 @@ use crate::port_errors::read_problem;
 use crate::problem::Problem;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::ChangeRequest;
-use crate::v1::stats::LimitedBy;
+use crate::v1::limited_by::LimitedBy;
 use crate::v1::target_reason::load_failed_attempts;
 
 /// How long a message in a final state stays in the shared cache.
@@ -294,7 +293,7 @@ fn is_overdue(hub: &Hub, record: &Record) -> bool {
 async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Option<LimitedBy> {
     let target = &record.message.target;
     let bottleneck = if is_overdue(hub, record) {
-        CurrentStats::cached(hub).await.bottlenecks.get(target).copied()
+        hub.cached_stats().await.bottlenecks.get(target).copied()
     } else {
         hub.stats.bottleneck(target)
     };

@@ -20,13 +20,14 @@ use serde::Serialize;
 use super::original::OriginalMessage;
 use super::read::{explain_wait, wait_for_end};
 use super::view::EndedView;
-use crate::extract::{Caller, HalfClose, Params, Trace, idempotency_key, read_body};
+use crate::extract::{Caller, HalfClose, Params, idempotency_key, read_body};
 use crate::hub::{Hub, record_message_attributes};
 use crate::json;
 use crate::load::ShedClass;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
-use crate::v1::PREFIX;
+use crate::trace::Trace;
 use crate::v1::admission::{
     AcceptedView, Admission, AdmissionResult, CommitScope, DryRun, LookupCache, accept, attach,
     check_rate_limits, mark_replayed,

@@ -4,7 +4,8 @@ use hub_core::access::Denial;
 use hub_core::control::State;
 use hub_types::command;
 
-use super::findings::{Finding, Severity};
+use super::findings::Finding;
+use crate::v1::severity::Severity;
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
     let mut explanations = Vec::new();

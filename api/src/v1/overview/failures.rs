@@ -8,9 +8,10 @@ use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Backlog, StoreError};
 
 use super::MAX_RETRYING_SERVICES;
-use super::findings::{Finding, Severity, retries_finding, stuck_sagas};
+use super::findings::{Finding, retries_finding, stuck_sagas};
 use crate::extract::Caller;
 use crate::hub::Hub;
+use crate::v1::severity::Severity;
 use crate::v1::target_reason::append_target_reason;
 
 /// Messages that failed and wait for another attempt, where nothing else was found to hold them up.

@@ -22,26 +22,16 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::current_stats::Polls;
+use crate::v1::limited_by::LimitedBy;
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::ownership::Reach;
 use crate::v1::saga::explain_stuck;
 use crate::v1::service::ServiceStatus;
-use crate::v1::stats::{LimitedBy, OutboxView};
+use crate::v1::severity::Severity;
+use crate::v1::stats::OutboxView;
 
 /// If a message has waited for this long without another cause, its service is too slow, or has no consumer.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(60);
-
-/// How bad a finding is. Later is worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// Somebody wanted it so, or it ends by itself.
-    Notice,
-    /// Somebody has to look at it.
-    Warning,
-    /// Messages are not delivered, or the cluster is in danger.
-    Critical,
-}
 
 /// Something that is wrong, or that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]

@@ -25,13 +25,12 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use self::findings::Severity;
 use self::findings::{
     Finding, Inputs, backlog_full_finding, blocked_keys_finding, find, is_fully_redundant, outbox_findings,
     sort,
 };
+use super::backlogs::read_backlogs;
 use super::control::read;
-use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, Params};
 use crate::hub::Hub;
 use crate::problem::Problem;
@@ -118,7 +117,7 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
     let messages = stored.as_ref().map(|(backlogs, _)| MessageCounts::of(backlogs));
     let (backlogs, waits) = stored.unwrap_or_default();
     let cluster = hub.cluster.status();
-    let (current, is_fragile) = tokio::join!(CurrentStats::read(&hub), is_fragile(&hub, &cluster));
+    let (current, is_fragile) = tokio::join!(hub.read_stats(), is_fragile(&hub, &cluster));
     let mut findings = find(&Inputs {
         state: &control.state,
         backlogs: &backlogs,
@@ -163,16 +162,6 @@ async fn overview(State(hub): State<Arc<Hub>>, caller: Caller, params: Params) -
         minutes: if reach.is_all() { hub.traffic.minutes() } else { Vec::new() },
     };
     Ok(control.respond(&hub, Json(view)))
-}
-
-/// The backlog of each service, and how long its first deliverable message has been waiting.
-pub(super) type BacklogsAndWaits = (BTreeMap<ServiceName, Backlog>, BTreeMap<ServiceName, Duration>);
-
-pub(super) async fn read_backlogs(hub: &Hub) -> Result<BacklogsAndWaits, StoreError> {
-    let deadline = hub.deadline();
-    let backlogs = hub.store_call(deadline, hub.store.backlogs()).await?;
-    let waits = hub.store_call(deadline, hub.store.head_wait_times()).await?;
-    Ok((backlogs.into_iter().collect(), waits.into_iter().collect()))
 }
 
 /// Whether the cluster would lose its majority with this node. The others are asked now, as for `cluster quorum`: the status

@@ -10,8 +10,9 @@ use hub_core::port::{HeldMessage, StoreError};
 use hub_core::transaction::{RETENTION, TransactionId};
 use hub_types::command;
 
-use super::findings::{Finding, Severity};
+use super::findings::Finding;
 use crate::hub::Hub;
+use crate::v1::severity::Severity;
 
 /// Most held messages in one read.
 const PAGE_SIZE: u32 = 500;

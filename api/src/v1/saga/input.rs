@@ -17,7 +17,7 @@ use crate::extract::bad_field;
 use crate::json::{self, Reader, shape_of};
 use crate::problem::Problem;
 use crate::v1::admission::Admission;
-use crate::v1::transaction::read_note;
+use crate::v1::note::read_note;
 
 const DEFAULT_TIMEOUT_S: u32 = 300;
 const MESSAGE_FIELDS: [&str; 5] = ["message_type", "content", "metadata", "priority", "max_retries"];

@@ -18,14 +18,14 @@ use super::input::SagaInput;
 use super::lookup::FoundSaga;
 use super::view::SagaView;
 use crate::extract::{
-    Caller, HalfClose, Params, Trace, fingerprint, idempotency_key, read_body, reject_preconditions,
-    without_tenants,
+    Caller, HalfClose, Params, fingerprint, idempotency_key, read_body, reject_preconditions, without_tenants,
 };
 use crate::hub::Hub;
 use crate::load::ShedClass;
 use crate::long_poll::{LongPoll, MAX_WAIT_SECONDS};
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
-use crate::v1::PREFIX;
+use crate::trace::Trace;
 use crate::v1::admission::{Admission, check_rate_limits, mark_replayed};
 use crate::v1::control::submit;
 use crate::v1::request_hash::RequestHash;

@@ -17,24 +17,23 @@ use hub_core::port::Consistency;
 use hub_core::registry::{CheckKind, DeliveryMode, KeyOrdering, MAX_INSTANCES, MAX_SERVICES, Service};
 use hub_types::service::RegistrationInput;
 
-use super::command::ServiceRequest;
+use super::command::{ServiceRequest, authorized_service};
 use super::headers;
 use super::heartbeat::count_as_heartbeat;
 use super::parse::{self, Defaults, ParsedRegistration};
-use super::secret::generate_secret;
 use super::view::{RegisteredView, ServiceView};
 use super::warnings::warnings;
-use crate::extract::{
-    Caller, IfMatch, Params, if_match, if_none_match_any, read_body, reject_body, service_name,
-};
+use crate::extract::{Caller, IfMatch, Params, if_match, if_none_match_any, read_body, reject_body};
 use crate::hub::Hub;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
 use crate::v1::control::{
     ChangeRequest, ChangeResult, change_response, set_etag, set_revision_headers, submit,
 };
 use crate::v1::label;
-use crate::v1::{PREFIX, name_use};
+use crate::v1::name_use;
+use crate::v1::signing_secret::generate_secret;
 
 /// Largest registration, in bytes: enough for a thousand instances with long URLs.
 const MAX_BODY: usize = 1 << 20;
@@ -420,14 +419,6 @@ pub(super) async fn deregister_instance(
     let request = ServiceRequest { hub: &hub, change: &change, service: &service, expected };
     let changed = request.apply("service.remove_instance", removal).await?;
     Ok(change_response(&hub, changed.index, StatusCode::NO_CONTENT))
-}
-
-/// The service of a path, if the caller may change it.
-pub(super) fn authorized_service(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
-    change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
-    let service = service_name(name)?;
-    change.caller.require_owner(&service)?;
-    Ok(service)
 }
 
 /// The id of an instance in a path. No instance has an invalid id.

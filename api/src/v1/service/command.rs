@@ -11,12 +11,20 @@ use hub_core::control::{Command, Formats, Refusal, ServiceChange, State};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 
-use crate::extract::IfMatch;
+use crate::extract::{IfMatch, service_name};
 use crate::hub::Hub;
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, ChangeResult, no_service};
 use crate::v1::name_use;
 use crate::v1::ownership::require_manager_decision;
+
+/// The service of a path, if the caller may change it.
+pub(super) fn authorized_service(change: &ChangeRequest, name: &str) -> Result<ServiceName, Problem> {
+    change.caller.require_any(&[Scope::ServicesRegister, Scope::ClusterAdmin])?;
+    let service = service_name(name)?;
+    change.caller.require_owner(&service)?;
+    Ok(service)
+}
 
 /// A request about one service, from a caller that may change it.
 pub(super) struct ServiceRequest<'a> {

@@ -12,7 +12,7 @@ use hub_core::error::code;
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::port::HeartbeatError;
 
-use super::change::authorized_service;
+use super::command::authorized_service;
 use crate::extract::Params;
 use crate::hub::Hub;
 use crate::problem::Problem;

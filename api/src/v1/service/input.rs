@@ -10,9 +10,9 @@ use hub_types::service::{
 };
 use serde_json::value::RawValue;
 
-use super::secret::read_signing_secret;
 use crate::json::{self, Path, Reader};
 use crate::v1::circuit_breaker;
+use crate::v1::signing_secret::read_signing_secret;
 
 /// Maximum number of items in any list; the registry's own limits are lower.
 const MAX_ITEMS: usize = 1_000;

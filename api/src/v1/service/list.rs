@@ -16,7 +16,6 @@ use hub_core::registry::{CheckKind, Service};
 use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, ServiceStatus};
 use super::last_checks::LastChecks;
 use super::view::{BacklogView, RoutesView, ServicePage, ServiceView};
-use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
 use crate::middleware::SkipNotModified;
@@ -205,7 +204,7 @@ pub(super) async fn health(
     let (resting, checks, stats) = tokio::join!(
         ejected_instances(&hub, &service.name),
         LastChecks::fetch(&hub, &service.name),
-        CurrentStats::cached(&hub)
+        hub.cached_stats()
     );
     let view = ServiceHealth::new(
         (&service, &control_read.state),

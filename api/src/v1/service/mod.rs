@@ -25,7 +25,6 @@ pub use health_view::{
     HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,
 };
 pub(super) use list::Filter as ServiceFilter;
-pub(super) use secret::generate_secret;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 pub use view::{

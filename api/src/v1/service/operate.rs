@@ -13,8 +13,8 @@ use hub_core::id::ServiceName;
 use hub_core::port::RetryScope;
 use hub_types::service::MaintenanceInput;
 
-use super::change::{authorized_service, if_match_only, instance_id, set_change_headers};
-use super::command::ServiceRequest;
+use super::change::{if_match_only, instance_id, set_change_headers};
+use super::command::{ServiceRequest, authorized_service};
 use super::view::ServiceView;
 use crate::extract::{Params, if_match, read_body, service_name};
 use crate::hub::Hub;

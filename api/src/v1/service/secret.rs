@@ -1,64 +1,28 @@
-//! Signing secrets: making one, reading the caller's own, and rotating them.
+//! Rotates the signing secret of a service.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hub_core::control::{Refusal, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::parse;
 use hub_types::service::SecretInput;
 
-use super::change::{authorized_service, set_change_headers};
-use super::command::ServiceRequest;
+use super::change::set_change_headers;
+use super::command::{ServiceRequest, authorized_service};
 use super::view::SecretView;
 use crate::extract::{Params, if_match, is_json, read_optional_body, reject_untyped_body};
 use crate::hub::Hub;
-use crate::json::{self, Reader};
+use crate::json;
 use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::ChangeRequest;
+use crate::v1::signing_secret::{generate_secret, read_signing_secret};
 
-const PREFIX: &str = "whsec_";
-/// The lengths of a key that Standard Webhooks allows.
-const KEY_BYTES: RangeInclusive<usize> = 24..=64;
 const MAX_BODY_BYTES: usize = 1 << 10;
-
-/// A signing secret of 32 random bytes.
-pub(crate) fn generate_secret(hub: &Hub) -> Arc<str> {
-    let mut key = [0; 32];
-    hub.ids.fill_secret(&mut key);
-    encode(&key).into()
-}
-
-fn encode(key: &[u8]) -> String {
-    format!("{PREFIX}{}", STANDARD.encode(key))
-}
-
-/// Reads the field `signing_secret`. Prefix and padding are optional, and the result has both.
-pub(super) fn read_signing_secret(reader: &mut Reader<'_, '_, '_>) -> Option<String> {
-    let text = reader.text("signing_secret")?;
-    let text = parse::value(&text);
-    // `base64` and `openssl` wrap long lines.
-    let encoded: String = text.strip_prefix(PREFIX).unwrap_or(text).split_ascii_whitespace().collect();
-    let key = STANDARD_NO_PAD
-        .decode(encoded.trim_end_matches('='))
-        .ok()
-        .filter(|key| KEY_BYTES.contains(&key.len()));
-    if key.is_none() {
-        reader.invalid(
-            "signing_secret",
-            "must be base64 of 24 to 64 bytes: `openssl rand -base64 32` makes one",
-        );
-    }
-    key.as_deref().map(encode)
-}
 
 /// Change the signing secret
 ///

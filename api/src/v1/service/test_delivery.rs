@@ -15,12 +15,13 @@ use hub_core::port::{AcceptMode, CancelOutcome, Consistency};
 use hub_core::registry::{PauseCause, Service};
 use hub_core::time::Timestamp;
 
-use super::change::authorized_service;
+use super::command::authorized_service;
 use super::view::TestView;
-use crate::extract::{Params, Trace};
+use crate::extract::Params;
 use crate::hub::Hub;
 use crate::port_errors::read_problem;
 use crate::problem::Problem;
+use crate::trace::Trace;
 use crate::v1::circuit_breaker::ejected_instances;
 use crate::v1::control::{ChangeRequest, no_service};
 use crate::v1::message::{AttemptView, service_blocker};

@@ -1,6 +1,5 @@
 //! Traffic statistics: who sends to whom, how much, and how much of it fails.
 
-mod bottlenecks;
 mod flows;
 mod outboxes;
 mod snapshot;
@@ -16,7 +15,6 @@ use hub_core::stats::{Counts, Range};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use self::bottlenecks::LimitedBy;
 pub(super) use self::outboxes::OutboxView;
 use self::snapshot::Snapshot;
 use self::view::{ServiceStats, ServiceStatsPage, StatsView};

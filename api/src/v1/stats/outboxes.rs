@@ -17,7 +17,6 @@ use hub_types::relay::{RelayReportInput, RelayReportView};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::current_stats::CurrentStats;
 use crate::extract::{Caller, Params, read_priority_body};
 use crate::hub::Hub;
 use crate::json;
@@ -152,7 +151,7 @@ pub(super) async fn report(
     caller.require_sender(&service)?;
     hub.stats.note_relay(service.clone(), report.clone());
 
-    let shared_with = CurrentStats::cached(&hub).await.outboxes.shared_with(&service, &report).cloned();
+    let shared_with = hub.cached_stats().await.outboxes.shared_with(&service, &report).cloned();
     Ok(Json(RelayReportView { shared_with }))
 }
 

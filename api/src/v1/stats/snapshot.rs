@@ -9,13 +9,15 @@ use hub_core::id::ServiceName;
 use hub_core::registry::CheckKind;
 use hub_core::stats::{Counts, FlowCounts, NodeReport, Outboxes, Query, Range, Report, Step};
 
+use super::outboxes::OutboxView;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
-use super::{LimitedBy, OutboxView};
 use crate::current_stats::{self, Polls, fetch_reports};
 use crate::hub::Hub;
+use crate::v1::backlogs::{BacklogsAndWaits, read_backlogs};
 use crate::v1::circuit_breaker::EffectiveState;
-use crate::v1::overview::{BacklogsAndWaits, Severity, read_backlogs};
+use crate::v1::limited_by::LimitedBy;
 use crate::v1::service::ServiceStatus;
+use crate::v1::severity::Severity;
 
 /// The share of recent attempts that must fail for a flow to be failing.
 const FAILING_RATIO: f64 = 0.05;
@@ -40,7 +42,8 @@ impl Snapshot {
         let now = hub.clock.now();
         let query = Query::new(range, target, now);
         let members = hub.cluster.status().nodes;
-        let (reports, backlogs) = join(fetch_reports(hub, &members, &query), read_backlogs(hub)).await;
+        let (reports, backlogs) =
+            join(fetch_reports(&*hub.node_stats, &members, &query), read_backlogs(hub)).await;
         let polls = Polls::of(&members, &reports, now);
         let outboxes = current_stats::outboxes(&members, &reports);
 

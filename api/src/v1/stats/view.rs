@@ -9,10 +9,11 @@ use hub_types::access::{AccessMode, DenialCount};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{LimitedBy, OutboxView};
+use super::outboxes::OutboxView;
 use crate::v1::circuit_breaker::EffectiveState;
-use crate::v1::overview::Severity;
+use crate::v1::limited_by::LimitedBy;
 use crate::v1::service::ServiceStatus;
+use crate::v1::severity::Severity;
 
 /// The traffic of a period.
 #[derive(Debug, Serialize, ToSchema)]

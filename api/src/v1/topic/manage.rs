@@ -22,7 +22,7 @@ use crate::parameters::{IdempotencyKeyHeader, ReasonHeader};
 use crate::problem::Problem;
 use crate::v1::control::{ChangeRequest, change_response};
 use crate::v1::name_use;
-use crate::v1::service::generate_secret;
+use crate::v1::signing_secret::generate_secret;
 
 const MAX_BODY_BYTES: usize = 16 << 10;
 

@@ -21,14 +21,13 @@ use super::decide::{await_commit, propose};
 use super::input::TransactionInput;
 use super::parse::{self, admit_messages, check_participants};
 use super::view::{BegunView, DecidedView};
-use crate::extract::{
-    Params, Trace, idempotency_key, read_optional_body, reject_preconditions, without_tenants,
-};
+use crate::extract::{Params, idempotency_key, read_optional_body, reject_preconditions, without_tenants};
 use crate::hub::Hub;
 use crate::json;
 use crate::port_errors::read_problem;
+use crate::prefix::PREFIX;
 use crate::problem::Problem;
-use crate::v1::PREFIX;
+use crate::trace::Trace;
 use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
 use crate::v1::control::{ChangeRequest, set_etag, submit};
 use crate::v1::request_hash::RequestHash;

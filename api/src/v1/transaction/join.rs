@@ -19,12 +19,13 @@ use super::input::{AttachInput, EnlistInput, RenewInput};
 use super::parse::{self, admit_messages, check_participants};
 use super::view::{AttachedView, BegunView};
 use crate::extract::{
-    Caller, Params, Trace, has_no_body, idempotency_key, read_body, reject_preconditions,
-    reject_untyped_body, transaction_id,
+    Caller, Params, has_no_body, idempotency_key, read_body, reject_preconditions, reject_untyped_body,
+    transaction_id,
 };
 use crate::hub::Hub;
 use crate::json::{self, Reader};
 use crate::problem::Problem;
+use crate::trace::Trace;
 use crate::v1::admission::{Admission, CommitScope, accept_and_attach, check_rate_limits, mark_replayed};
 use crate::v1::control::{ChangeRequest, set_etag};
 use crate::v1::transaction_lookup::{

@@ -23,7 +23,6 @@ pub use view::{
 
 pub use crate::branch_vote::BranchVote;
 
-pub(super) use self::operate::read_note;
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {

@@ -12,7 +12,7 @@ use hub_core::control::{Command, Formats, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::BranchId;
 use hub_core::port::Consistency;
-use hub_core::transaction::{BranchEnd, MAX_TEXT_BYTES, Pause, Refused, Transaction};
+use hub_core::transaction::{BranchEnd, Pause, Refused, Transaction};
 use hub_types::resolve::ResolveInput;
 
 use super::decide::propose;
@@ -20,11 +20,11 @@ use super::join::read;
 use super::view::{BranchView, PausedView};
 use crate::extract::{Params, reject_preconditions, transaction_id};
 use crate::hub::Hub;
-use crate::json::Reader;
 use crate::parameters::ReasonHeader;
 use crate::problem::Problem;
 use crate::v1::consumer::shorten_leases;
 use crate::v1::control::{ChangeRequest, set_revision_headers};
+use crate::v1::note::read_note;
 use crate::v1::transaction_lookup::find;
 
 /// Resolve a branch by hand
@@ -115,15 +115,6 @@ fn is_resolved(
 ) -> Result<bool, Refused> {
     let branch = transaction.branch(id).ok_or(Refused::NoBranch)?;
     Ok(branch.end == BranchEnd::Resolved { by: Arc::clone(by), note: Arc::clone(note) })
-}
-
-/// Reads what an operator has done by hand.
-pub(crate) fn read_note(reader: &mut Reader<'_, '_, '_>) -> String {
-    let Some(note) = reader.required_text("note") else { return String::new() };
-    if note.trim().is_empty() || note.len() > MAX_TEXT_BYTES || note.chars().any(char::is_control) {
-        reader.invalid("note", format!("must be 1 to {MAX_TEXT_BYTES} bytes without control characters"));
-    }
-    note.into_owned()
 }
 
 /// Pause all transactions

@@ -104,7 +104,7 @@ pub(super) async fn outcome(
         found = find(&hub, id, Consistency::Linearizable, hub.deadline()).await?;
     }
     if found.transaction.decision().is_none() && wait_seconds > 0 {
-        let _place = hub.acquire_watch_slot(&caller)?;
+        let _place = hub.acquire_watch_slot(&caller.0)?;
         let until = hub.clock.instant() + Duration::from_secs(wait_seconds.into());
         let shutdown = hub.shutdown().announced();
         tokio::select! {

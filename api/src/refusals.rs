@@ -1,15 +1,13 @@
 //! Decides which responses refuse the work of a service, and whose work that is. Every response passes through here.
 
-mod metrics;
-
 use axum::http::Method;
 use hub_core::error::{Code, code};
 use hub_core::stats::{Recorder, RefusedSender};
 
-pub(crate) use self::metrics::RefusalCollector;
-use crate::extract::{Params, PeerAddr};
+use crate::extract::Params;
 use crate::problem::Problem;
 use crate::request_log::CompletedRequest;
+use crate::trace::PeerAddr;
 
 /// The calls that programs make to get work done. Whoever reads something, or gives an operator's command, sees its error.
 const WORK_CALLS: &[(Method, &str)] = &[

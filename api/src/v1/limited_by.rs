@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 /// The limit that keeps due messages of a service waiting.
 #[derive(Debug, Serialize, ToSchema)]
-pub(in crate::v1) struct LimitedBy {
+pub(super) struct LimitedBy {
     /// Which limit it is.
     #[schema(value_type = hub_types::enums::DeliveryLimit)]
     pub limit: &'static str,
@@ -21,7 +21,7 @@ pub(in crate::v1) struct LimitedBy {
 }
 
 impl LimitedBy {
-    pub(in crate::v1) fn new(bottleneck: Bottleneck, service: &Service, state: &State) -> Self {
+    pub(super) fn new(bottleneck: Bottleneck, service: &Service, state: &State) -> Self {
         let name = &service.name;
         let (explanation, action) = match bottleneck {
             Bottleneck::SlowStart => (

@@ -131,7 +131,7 @@ pub(crate) struct CallerSlot(Arc<OnceLock<Arc<Principal>>>);
 
 impl CallerSlot {
     /// Records the principal once the token has been read.
-    pub(super) fn set(&self, principal: Arc<Principal>) {
+    pub(crate) fn set(&self, principal: Arc<Principal>) {
         self.0.get_or_init(|| principal);
     }
 
