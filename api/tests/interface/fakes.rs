@@ -652,6 +652,7 @@ impl ClusterControl for FakeCluster {
             messages: Some(GroupStatus { leader: None, ..group }),
             nodes: (1..=3).map(node).collect(),
             formats: Formats::default(),
+            keeps_dead_letters: false,
             restore_hold: None,
             store: None,
         }

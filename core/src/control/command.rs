@@ -383,4 +383,7 @@ pub enum Command {
         /// Which of its retries.
         retries: RetryScope,
     },
+    /// Like `FinishUpgrade` with [`Formats::V0_6`], but the cluster keeps all dead letters until a
+    /// `FinishUpgrade` follows. Has no effect unless the cluster writes [`Formats::V0_1`].
+    RaiseFromV0_1,
 }

@@ -75,6 +75,7 @@ fn difference(before: &State, after: &State) -> State {
         jobs,
         formats: after.formats,
         upgraded_at: after.upgraded_at,
+        keeps_dead_letters: after.keeps_dead_letters,
         limits_history_by_default: after.limits_history_by_default,
         founded_with: after.founded_with,
         origins: Arc::clone(&after.origins),

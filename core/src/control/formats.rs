@@ -1,10 +1,11 @@
-//! Which formats the cluster writes. Every version reads what earlier ones wrote. A newer format is written only after an
-//! operator has finished the upgrade: until then each node can go back to the version before.
+//! Which formats the cluster writes. Every version reads what earlier ones wrote, but serves only with its
+//! own formats or those of the last release. A cluster raises older ones by itself. It writes the newest ones
+//! once an operator has finished the upgrade: until then each node can go back to the last release.
 
 use serde::{Deserialize, Serialize};
 
 use super::requests::CachedReply;
-use super::{Member, Refusal, State};
+use super::{Command, Member, Refusal, State};
 use crate::id::NodeId;
 
 /// What one version, and all after it, can read. Ordered by version.
@@ -28,6 +29,10 @@ pub enum Formats {
 impl Formats {
     /// The formats of this version.
     pub const NEWEST: Self = Self::V0_6;
+
+    /// The formats of the last release. A node serves with none that are older, so only state machines, which
+    /// replay old logs, need to know about those.
+    pub const OLDEST_SERVED: Self = Self::V0_5;
 
     const ALL: [Self; 6] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6];
 
@@ -73,27 +78,81 @@ fn major_minor(version: &str) -> [Option<u32>; 2] {
     [parts.next().flatten(), parts.next().flatten()]
 }
 
+/// The step that takes a cluster to formats with which its nodes serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Raise {
+    /// The formats that it leads to. Every member must be able to read them.
+    pub to: Formats,
+    /// The command to propose.
+    pub command: Command,
+}
+
 impl State {
     /// The nodes whose version cannot read these formats.
     pub fn too_old_for(&self, formats: Formats) -> impl Iterator<Item = &Member> {
         self.members.values().filter(move |member| Formats::supported_by(&member.version) < formats)
     }
+
+    /// Whether nodes of this version serve with the formats that the cluster writes.
+    #[must_use]
+    pub fn has_served_formats(&self) -> bool {
+        self.formats >= Formats::OLDEST_SERVED
+    }
+
+    /// What the cluster has to do before its nodes serve; `None` if they do.
+    #[must_use]
+    pub fn pending_raise(&self) -> Option<Raise> {
+        if self.has_served_formats() {
+            return None;
+        }
+
+        // `FinishUpgrade` would start the deletion of dead letters, which is for an operator to decide. The
+        // command that does not is unknown to version 0.5, so there is no way back to that.
+        if self.formats == Formats::V0_1 {
+            return Some(Raise { to: Formats::V0_6, command: Command::RaiseFromV0_1 });
+        }
+        Some(Raise { to: Formats::OLDEST_SERVED, command: Command::FinishUpgrade(Formats::OLDEST_SERVED) })
+    }
+
+    /// Whether `FinishUpgrade` with the newest formats would change nothing.
+    #[must_use]
+    pub fn is_upgrade_finished(&self) -> bool {
+        self.formats >= Formats::NEWEST && !self.keeps_dead_letters
+    }
 }
 
 /// `FinishUpgrade`. Formats are never taken back.
 pub(super) fn finish_upgrade(state: &mut State, formats: Formats) -> Result<CachedReply, Refusal> {
+    if formats < state.formats || (formats == state.formats && !state.keeps_dead_letters) {
+        return Ok(CachedReply::Done);
+    }
+    check_members_can_read(state, formats)?;
+
+    // Dead letters get their grace period once, when the cluster begins to delete them.
+    if state.formats == Formats::V0_1 || state.keeps_dead_letters {
+        state.upgraded_at = Some(state.clock);
+    }
+    state.keeps_dead_letters = false;
+    state.formats = formats;
+    Ok(CachedReply::Done)
+}
+
+/// `RaiseFromV0_1`.
+pub(super) fn raise_from_v0_1(state: &mut State) -> Result<CachedReply, Refusal> {
+    if state.formats == Formats::V0_1 {
+        check_members_can_read(state, Formats::V0_6)?;
+        state.formats = Formats::V0_6;
+        state.keeps_dead_letters = true;
+    }
+    Ok(CachedReply::Done)
+}
+
+fn check_members_can_read(state: &State, formats: Formats) -> Result<(), Refusal> {
     let old: Vec<NodeId> = state.too_old_for(formats).map(|member| member.id).collect();
-    if formats <= state.formats {
-        return Ok(CachedReply::Done);
-    }
     if old.is_empty() {
-        // Dead letters get their grace period once, when the cluster begins to delete them.
-        if state.formats == Formats::V0_1 {
-            state.upgraded_at = Some(state.clock);
-        }
-        state.formats = formats;
-        return Ok(CachedReply::Done);
+        return Ok(());
     }
+
     let nodes = old.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let since = formats.min_version();
     Err(Refusal::Invalid {
@@ -105,6 +164,90 @@ pub(super) fn finish_upgrade(state: &mut State, formats: Formats) -> Result<Cach
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control::test_log::apply_checked;
+    use crate::control::{Machine, Reply};
+
+    /// A node joins, or comes back with this version.
+    fn admit(machine: &mut Machine, node: u64, version: &str) -> Reply {
+        let command = Command::Admit {
+            node: (node == 1).then_some(NodeId(1)),
+            incarnation: node.into(),
+            raft_addr: "10.0.0.1:8300".into(),
+            rest_url: "http://10.0.0.1:8200".into(),
+            version: version.into(),
+        };
+        apply_checked(machine, command)
+    }
+
+    /// A cluster that was founded with one version, and whose members run these.
+    fn cluster(founded_with: &str, versions: &[&str]) -> Machine {
+        let mut machine = Machine::default();
+        admit(&mut machine, 1, founded_with);
+        for (node, version) in (1..).zip(versions) {
+            assert!(matches!(admit(&mut machine, node, version), Reply::Admitted(_)));
+        }
+        machine
+    }
+
+    fn raise(machine: &mut Machine) -> Reply {
+        let raise = machine.state().pending_raise().unwrap();
+        apply_checked(machine, raise.command)
+    }
+
+    #[test]
+    fn the_formats_of_0_2_to_0_4_are_raised_to_those_of_0_5_beside_a_0_5_member() {
+        for founded_with in ["0.2.0", "0.3.0", "0.4.0"] {
+            let mut machine = cluster(founded_with, &["0.6.0", "0.5.0"]);
+
+            assert_eq!(raise(&mut machine), Reply::Done);
+
+            let state = machine.state();
+            assert_eq!((state.formats, state.pending_raise()), (Formats::V0_5, None), "{founded_with}");
+            assert_eq!((state.keeps_dead_letters, state.upgraded_at), (false, None), "{founded_with}");
+        }
+    }
+
+    #[test]
+    fn a_raise_is_refused_while_a_member_cannot_read_its_formats() {
+        for (founded_with, too_old) in [("0.3.0", "0.4.0"), ("0.1.0", "0.5.0")] {
+            let mut machine = cluster(founded_with, &["0.6.0", too_old]);
+
+            assert!(matches!(raise(&mut machine), Reply::Refused(Refusal::Invalid { .. })), "{too_old}");
+            assert!(!machine.state().has_served_formats());
+        }
+    }
+
+    #[test]
+    fn a_raise_from_0_1_keeps_dead_letters_until_the_upgrade_is_finished() {
+        let mut machine = cluster("0.1.0", &["0.6.0", "0.6.0"]);
+
+        assert_eq!(raise(&mut machine), Reply::Done);
+        let raised = machine.state();
+        assert!(raised.has_served_formats() && !raised.is_upgrade_finished());
+        assert_eq!((raised.keeps_dead_letters, raised.upgraded_at), (true, None));
+
+        assert_eq!(apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_6)), Reply::Done);
+        let finished = machine.state();
+        assert!(finished.is_upgrade_finished());
+        assert_eq!((finished.keeps_dead_letters, finished.upgraded_at), (false, Some(finished.clock)));
+    }
+
+    #[test]
+    fn a_0_5_node_cannot_come_back_after_a_raise_from_0_1() {
+        let mut machine = cluster("0.1.0", &["0.6.0"]);
+        raise(&mut machine);
+
+        assert!(matches!(admit(&mut machine, 1, "0.5.0"), Reply::Refused(Refusal::Invalid { .. })));
+    }
+
+    #[test]
+    fn a_raise_from_0_1_that_arrives_after_a_finished_upgrade_changes_nothing() {
+        let mut machine = cluster("0.1.0", &["0.6.0"]);
+        apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_5));
+
+        assert_eq!(apply_checked(&mut machine, Command::RaiseFromV0_1), Reply::Done);
+        assert_eq!((machine.state().formats, machine.state().keeps_dead_letters), (Formats::V0_5, false));
+    }
 
     #[test]
     fn a_version_reads_the_formats_of_all_before_it() {

@@ -128,6 +128,7 @@ impl Machine {
             Command::Database(command) => database::apply(state, cx, command),
             Command::Access(command) => access::apply(state, command),
             Command::FinishUpgrade(formats) => formats::finish_upgrade(state, *formats),
+            Command::RaiseFromV0_1 => formats::raise_from_v0_1(state),
             Command::Resume => {
                 if state.restore_hold.take().is_some() {
                     transactions::extend_deadlines(state, Timestamp::EPOCH);

@@ -95,6 +95,10 @@ pub struct State {
     /// When an operator finished the upgrade from 0.1, if the cluster began with that version.
     #[serde(default)]
     pub upgraded_at: Option<Timestamp>,
+    /// Whether all dead letters are kept, as version 0.1 did: the cluster has raised that version's formats
+    /// by itself, and no operator has finished an upgrade since.
+    #[serde(default)]
+    pub keeps_dead_letters: bool,
     /// Whether history has a byte limit although no operator has set one. That is so only in a cluster that was founded with
     /// [`Formats::V0_4`] or newer, and never restored.
     #[serde(default)]

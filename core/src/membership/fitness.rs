@@ -15,6 +15,8 @@ pub enum Impairment {
     LowDisk,
     /// An operator is draining it.
     Draining,
+    /// It does not serve with the formats that the cluster writes.
+    OldFormats,
     /// It cannot write to the database.
     NoDatabase,
     /// Its writes to disk do not end.
@@ -31,6 +33,8 @@ impl Impairment {
             Some(Self::Stalled)
         } else if fails(Check::STORE) {
             Some(Self::NoDatabase)
+        } else if fails(Check::FORMATS) {
+            Some(Self::OldFormats)
         } else if is_draining {
             Some(Self::Draining)
         } else {
@@ -44,6 +48,7 @@ impl Impairment {
         match self {
             Self::LowDisk => "its free disk space is low",
             Self::Draining => "it is draining",
+            Self::OldFormats => "it does not serve with the cluster's formats",
             Self::NoDatabase => "it cannot write to the database",
             Self::Stalled => "its writes to disk make no progress",
         }
@@ -55,7 +60,7 @@ impl Impairment {
             Self::LowDisk | Self::Draining => Duration::ZERO,
             // An idle node probes its database every five seconds.
             Self::NoDatabase => Duration::from_secs(6),
-            Self::Stalled => Duration::from_secs(2),
+            Self::OldFormats | Self::Stalled => Duration::from_secs(2),
         }
     }
 }

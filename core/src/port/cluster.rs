@@ -167,6 +167,8 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// The formats that the nodes write: each node has to be able to read them.
     pub formats: Formats,
+    /// Whether all dead letters are kept until an operator finishes the upgrade.
+    pub keeps_dead_letters: bool,
     /// Set while the cluster, after a restore, calls no services.
     pub restore_hold: Option<RestoreHold>,
     /// This node's built-in store, once it is measured.
@@ -221,6 +223,8 @@ impl Check {
     pub const STORE: &'static str = "store";
     /// The name of the check with which a node reports that its writes to disk do not end.
     pub const PROGRESS: &'static str = "progress";
+    /// The name of the check with which a node reports that the cluster's formats are too old to serve with.
+    pub const FORMATS: &'static str = "formats";
     /// The name of the check with which a node reports that another is too far away.
     pub const DISTANCE: &'static str = "distance";
     /// The name of the check with which a leader reports followers that do not catch up.

@@ -608,6 +608,7 @@ mod tests {
             messages: None,
             nodes: voters.iter().map(node).collect(),
             formats: Formats::default(),
+            keeps_dead_letters: false,
             restore_hold: None,
             store: None,
         }

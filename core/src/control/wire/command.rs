@@ -13,8 +13,9 @@ use super::shared::HealthV1;
 use super::{
     KIND_ACCESS, KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
     KIND_EXPEDITE_RETRIES, KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE,
-    KIND_OWN_DEREGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME, KIND_ROTATE_SECRET, KIND_SAGA,
-    KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE, KIND_SET_PAUSED,
+    KIND_OWN_DEREGISTER, KIND_RAISE_FROM_V0_1, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME,
+    KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE,
+    KIND_SET_PAUSED,
 };
 use super::{breaker_command, job, registration, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
@@ -400,6 +401,7 @@ impl codec::Command for Command {
             Self::Access(command) => {
                 Envelope::required(KIND_ACCESS, 1, &AccessCommandV1::from(command.clone()))
             }
+            Self::RaiseFromV0_1 => Envelope::required(KIND_RAISE_FROM_V0_1, 1, &()),
             Self::Resume => Envelope::required(KIND_RESUME, 1, &()),
             Self::FinishUpgrade(formats) => Envelope::required(KIND_FINISH_UPGRADE, 1, &formats.number()),
         }
@@ -439,6 +441,10 @@ impl codec::Command for Command {
                 Self::FinishUpgrade(
                     formats.ok_or(CodecError::Unknown { kind: envelope.kind, version: envelope.version })?,
                 )
+            }
+            KIND_RAISE_FROM_V0_1 => {
+                decode_body::<()>(body)?;
+                Self::RaiseFromV0_1
             }
             KIND_SAGA => Self::Saga(decode_body::<SagaCommandV1>(body)?.into()),
             KIND_SCHEDULE => Self::Schedule(decode_body::<ScheduleCommandV1>(body)?.into()),

@@ -294,6 +294,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ),
         ("rotate_secret", Command::RotateSecret { service, secret: secret(2) }),
         ("resume", Command::Resume),
+        ("raise_from_v0_1", Command::RaiseFromV0_1),
         ("finish_upgrade", Command::FinishUpgrade(Formats::V0_2)),
     ];
     all.extend(registrations());
@@ -628,6 +629,16 @@ fn snapshots_with_limits_are_read() {
     assert_eq!(**machine.state().services.get(&name()).unwrap(), service);
     assert_eq!(*machine.state().base_breaker_config(&name()), breaker_config());
     assert_eq!(Machine::decode(machine.encode().into()).unwrap(), machine);
+}
+
+#[test]
+fn snapshots_of_a_cluster_that_keeps_its_dead_letters_are_read() {
+    let mut machine = Machine::default();
+    let commands = vec![submitted(1, Command::RaiseFromV0_1)];
+    machine.apply(&Entry { index: 1, term: 1, now: at(1), commands });
+
+    assert!(machine.state().keeps_dead_letters);
+    assert_eq!(Machine::decode(golden("snapshot_keeps_dead_letters", || machine.encode())).unwrap(), machine);
 }
 
 #[test]

@@ -193,6 +193,7 @@ impl ControlPort {
             messages,
             control,
             formats: state.formats,
+            keeps_dead_letters: state.keeps_dead_letters,
             store: *self.parts.store_status.get(),
             restore_hold: state.restore_hold,
         }

@@ -130,6 +130,7 @@ mod tests {
             messages: Some(group),
             nodes: voters.iter().chain(learners).map(node).collect(),
             formats: Formats::default(),
+            keeps_dead_letters: false,
             restore_hold: None,
             store: None,
         }

@@ -33,6 +33,7 @@ impl Worker for StateRelay {
                 let before = std::mem::replace(held, now);
                 !before.members.ptr_eq(&held.members)
                     || before.formats != held.formats
+                    || before.is_upgrade_finished() != held.is_upgrade_finished()
                     || before.restore_hold != held.restore_hold
             });
         }

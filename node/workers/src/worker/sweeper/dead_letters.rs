@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::id::ServiceName;
 use hub_core::message::DeadLetterBudget;
 use hub_core::port::{DeadLetterLimits, RetentionCutoff, StoreError};
@@ -52,7 +52,7 @@ enum Enforcement {
 }
 
 fn enforcement(state: &State, now: Timestamp) -> Enforcement {
-    if state.formats < Formats::V0_2 || state.restore_hold.is_some() {
+    if state.keeps_dead_letters || state.restore_hold.is_some() {
         return Enforcement::Later;
     }
     let at = state.upgraded_at.map(|upgraded| upgraded.plus(UPGRADE_GRACE_PERIOD));

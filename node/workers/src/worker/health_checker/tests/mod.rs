@@ -126,6 +126,7 @@ impl ClusterControl for Cluster {
             messages: Some(GroupStatus::default()),
             nodes: (1..=self.0).map(node).collect(),
             formats: hub_core::control::Formats::default(),
+            keeps_dead_letters: false,
             restore_hold: None,
             store: None,
         }

@@ -1,6 +1,6 @@
 //! Which dead letters go, and when.
 
-use hub_core::control::RestoreHold;
+use hub_core::control::{Formats, RestoreHold};
 use hub_core::id::MessageId;
 use hub_core::port::Clock as _;
 use uuid::Uuid;
@@ -14,7 +14,12 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The cluster began with this version.
 fn new_cluster() -> State {
-    State { formats: Formats::V0_2, ..State::default() }
+    State { formats: Formats::NEWEST, ..State::default() }
+}
+
+/// The cluster has raised the formats of 0.1 by itself, and no operator has finished the upgrade.
+fn raised_cluster() -> State {
+    State { keeps_dead_letters: true, ..new_cluster() }
 }
 
 #[test]
@@ -22,7 +27,7 @@ fn nothing_is_dropped_before_an_upgrade_is_finished_nor_in_the_week_after() {
     let upgraded = Timestamp::from_millis(1_800_000_000_000);
     let end = upgraded.plus(UPGRADE_GRACE_PERIOD);
     let just_before = end.minus(Duration::from_millis(1));
-    assert_eq!(enforcement(&State::default(), end), Enforcement::Later, "not finished");
+    assert_eq!(enforcement(&raised_cluster(), end), Enforcement::Later, "not finished");
     assert_eq!(enforcement(&new_cluster(), Timestamp::EPOCH), Enforcement::Now, "a new cluster");
     let state = State { upgraded_at: Some(upgraded), ..new_cluster() };
     assert_eq!(enforcement(&state, just_before), Enforcement::At(end));
@@ -43,6 +48,7 @@ fn dead(count: u32) -> BTreeMap<MessageId, DeadLetter> {
 
 async fn round(limits: DeadLetterLimits, count: u32) -> (usize, [u64; 2]) {
     let (store, registry, ports) = ports(dead(count));
+    registry.send_replace(raised_cluster());
     let mut dead_letters = DeadLetterRetention::new(limits.into(), &ports.metrics).unwrap();
     assert_eq!(dead_letters.tick(&ports, 3).await, ROUND_INTERVAL);
     assert_eq!(store.dead.lock().len(), count as usize, "the upgrade is not finished");
