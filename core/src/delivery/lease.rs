@@ -26,11 +26,11 @@ pub const LEASE_EXPIRED_ERROR: &str = "the consumer's lease expired without an a
 pub struct Ack {
     /// The message.
     pub message: MessageId,
-    /// The attempt that did the work, if the consumer names it. Needs the formats of version 0.4.
+    /// The attempt that did the work, if the consumer names it.
     pub attempt: Option<u32>,
     /// The response of the attempt.
     pub reply: Option<Arc<str>>,
-    /// Whether the consumer had a reply that it could not send. Needs the formats of version 0.4.
+    /// Whether the consumer had a reply that it could not send.
     pub reply_dropped: bool,
 }
 
@@ -54,7 +54,7 @@ impl Ack {
     }
 
     /// Whether it also delivers a dead letter that has had `attempts`, and ended with `error`: a consumer may finish its work after
-    /// the last lease has expired. Only an ack that names its attempt does so, which keeps this behind the formats of version 0.4.
+    /// the last lease has expired. Only an ack that names its attempt does so, because older log entries must replay unchanged.
     #[must_use]
     pub fn delivers_dead_letter(&self, attempts: u32, error: Option<&str>) -> bool {
         self.attempt.is_some_and(|attempt| attempt <= attempts) && error == Some(LEASE_EXPIRED_ERROR)

@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::unreadable::{Retry, RetryState, Unreadable};
 use super::{MAX_LEASE, RetryPolicy};
-use crate::control::Formats;
 use crate::time::Timestamp;
+
+const INVALID_DEFERRAL_ERROR: &str =
+    "the target answered with `Hub-Defer`, which must be a whole number of seconds from 1 to 43200";
 
 /// How an attempt ended, for its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -319,8 +321,7 @@ pub enum Outcome {
     },
     /// Give up.
     DeadLetter(DeadReason),
-    /// The target takes no more messages (410): pause its deliveries, and let this one wait. Where they cannot be paused, it is a
-    /// dead letter.
+    /// The target takes no more messages (410): pause its deliveries, and let this one wait.
     Gone,
 }
 
@@ -374,14 +375,12 @@ impl AttemptResult {
         random_below: impl FnOnce(u64) -> u64,
     ) -> Self {
         let failed = ResponseClass::retry(AttemptOutcome::Failed, Evidence::Success, None);
-        let error = |why: &str| Some(format!("the target answered with `Hub-Defer`, which {why}").into());
         let (class, error) = match deferral {
             Deferral::Lease(lease) => {
                 let final_outcome = Some(Outcome::Deferred { until: now.plus(lease) });
                 (ResponseClass { attempt: AttemptOutcome::Delivered, final_outcome, ..failed }, None)
             }
-            Deferral::Invalid => (failed, error("must be a whole number of seconds from 1 to 43200")),
-            Deferral::NeedsUpgrade => (failed, error(&Formats::V0_3.upgrade_required_message())),
+            Deferral::Invalid => (failed, Some(INVALID_DEFERRAL_ERROR.into())),
         };
         Self::from_class(class, error, policy, (retries_done, max_retries), now, random_below)
     }
@@ -491,16 +490,13 @@ pub enum Deferral {
     Lease(Duration),
     /// The value is not valid.
     Invalid,
-    /// The cluster cannot store leases yet.
-    NeedsUpgrade,
 }
 
 impl Deferral {
-    /// Reads the value of the header, in a cluster that writes these formats.
+    /// Reads the value of the header.
     #[must_use]
-    pub fn parse(value: &str, formats: Formats) -> Self {
+    pub fn parse(value: &str) -> Self {
         match value.trim().parse() {
-            _ if formats < Formats::V0_3 => Self::NeedsUpgrade,
             Ok(seconds) if (1..=MAX_LEASE.as_secs()).contains(&seconds) => {
                 Self::Lease(Duration::from_secs(seconds))
             }
@@ -618,8 +614,8 @@ fn describe(response: &TargetResponse) -> Option<Arc<str>> {
 mod tests {
     use super::*;
 
-    fn defer(value: &str, formats: Formats, retries: u32) -> AttemptResult {
-        let deferral = Deferral::parse(value, formats);
+    fn defer(value: &str, retries: u32) -> AttemptResult {
+        let deferral = Deferral::parse(value);
         AttemptResult::from_deferral(
             deferral,
             &RetryPolicy::default(),
@@ -633,7 +629,7 @@ mod tests {
     #[test]
     fn a_deferral_is_a_lease_even_without_retries_left() {
         for (value, millis) in [("1", 1_000), (" 43200 ", 43_200_000)] {
-            let result = defer(value, Formats::V0_3, 3);
+            let result = defer(value, 3);
             assert_eq!(result.outcome, Outcome::Deferred { until: Timestamp::from_millis(millis) });
             assert_eq!(
                 (result.evidence, result.at_instance, result.error),
@@ -643,17 +639,13 @@ mod tests {
     }
 
     #[test]
-    fn a_deferral_that_cannot_be_granted_is_a_retry() {
-        let invalid =
-            ["0", "43201", "-1", "1.5", "5m", ""].map(|value| (value, Formats::V0_3, "from 1 to 43200"));
-        for (value, formats, cause) in
-            invalid.into_iter().chain([("60", Formats::V0_2, "cluster upgrade --finish")])
-        {
-            let first = defer(value, formats, 0);
+    fn a_deferral_with_an_invalid_value_is_a_retry() {
+        for value in ["0", "43201", "-1", "1.5", "5m", ""] {
+            let first = defer(value, 0);
             assert_eq!(first.outcome, Outcome::RetryAt { at: Timestamp::from_millis(1_000), counted: true });
             assert_eq!((first.attempt, first.evidence), (AttemptOutcome::Failed, Evidence::Success));
-            assert!(first.error.is_some_and(|error| error.contains(cause)), "{value}");
-            assert_eq!(defer(value, formats, 3).outcome, Outcome::DeadLetter(DeadReason::Exhausted));
+            assert!(first.error.is_some_and(|error| error.contains("from 1 to 43200")), "{value}");
+            assert_eq!(defer(value, 3).outcome, Outcome::DeadLetter(DeadReason::Exhausted));
         }
     }
 }

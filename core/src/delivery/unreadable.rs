@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::{DeadReason, RetryPolicy};
-use crate::control::Formats;
 use crate::message::{Attempt, Extras};
 
 /// For how long an old and a new release may run side by side.
@@ -82,12 +81,11 @@ impl Unreadable {
     /// The header of a response or a nack that reports it.
     pub const HEADER: &str = "hub-unreadable";
 
-    /// Reads the value of the header. `None` while a node may run a version that would take the attempt for a rejection.
+    /// Reads the value of the header.
     #[must_use]
-    pub fn parse(value: &[u8], formats: Formats) -> Option<Self> {
+    pub fn parse(value: &[u8]) -> Self {
         // A misspelt value must not reject the step of a saga.
-        let part = if value.trim_ascii().eq_ignore_ascii_case(b"type") { Self::Type } else { Self::Content };
-        (formats >= Formats::V0_5).then_some(part)
+        if value.trim_ascii().eq_ignore_ascii_case(b"type") { Self::Type } else { Self::Content }
     }
 
     /// What the target could not read in this attempt.
@@ -209,9 +207,8 @@ mod tests {
     }
 
     #[test]
-    fn the_header_counts_with_any_value_once_the_upgrade_is_finished() {
-        assert_eq!(Unreadable::parse(b" Type", Formats::V0_5), Some(Unreadable::Type));
-        assert_eq!(Unreadable::parse(b"true", Formats::V0_5), Some(Unreadable::Content));
-        assert_eq!(Unreadable::parse(b"type", Formats::V0_4), None);
+    fn any_value_of_the_header_but_type_means_the_content() {
+        assert_eq!(Unreadable::parse(b" Type"), Unreadable::Type);
+        assert_eq!(Unreadable::parse(b"true"), Unreadable::Content);
     }
 }

@@ -31,7 +31,7 @@ pub struct ErasureReport {
     pub resends_searched_to: Option<Timestamp>,
 }
 
-/// Carries out erasures. Needs the formats of version 0.4.
+/// Carries out erasures.
 pub struct Eraser<'a> {
     /// The messages and the archive.
     pub store: &'a dyn MessageStore,

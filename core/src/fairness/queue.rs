@@ -9,8 +9,7 @@ use crate::port::{Backlog, BacklogLimits, BacklogSize};
 use crate::time::Timestamp;
 
 /// As the virtual time of a message with an ordering key: it goes before all others once it is the head of its key. With any other
-/// time, a new head gets no further than the due time of the first message, which a whole flood may share. Needs the formats of
-/// version 0.5.
+/// time, a new head gets no further than the due time of the first message, which a whole flood may share.
 pub const FRONT_OF_QUEUE: Timestamp = Timestamp::EPOCH;
 
 /// Up to this rank, a message counts as being at the front.

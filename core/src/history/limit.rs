@@ -1,6 +1,6 @@
 //! The size of the database above which history is deleted.
 
-use crate::control::{Formats, State};
+use crate::control::State;
 
 /// The most space that is left for the write-ahead log, the end of the Raft log, and what arrives between two checks.
 const MAX_MARGIN: u64 = 512 << 20;
@@ -41,11 +41,11 @@ pub enum HistoryLimit {
 impl HistoryLimit {
     /// The limit that applies in this cluster, with or without a setting.
     #[must_use]
-    pub fn effective(setting: Option<Self>, state: &State) -> Self {
+    pub const fn effective(setting: Option<Self>, state: &State) -> Self {
         match setting {
-            Some(limit) if state.formats >= Formats::V0_4 => limit,
+            Some(limit) => limit,
             None if state.limits_history_by_default => Self::Auto,
-            _ => Self::Unlimited,
+            None => Self::Unlimited,
         }
     }
 

@@ -95,7 +95,7 @@ pub struct JobCursor {
     pub after: Option<MessageId>,
 }
 
-/// The lists of a job that sends messages with ordering keys again. They need the formats of version 0.4.
+/// The lists of a job that sends messages with ordering keys again.
 impl JobCursor {
     /// The dead letters that block their keys. They go first: the others may wait for a backlog that only these can drain.
     pub const DEAD_HEADS: Self = Self { list: 100, after: None };
@@ -132,7 +132,7 @@ pub struct Job {
     pub page: Arc<[JobItem]>,
     /// Where the next page begins; `None` if only deferred targets can have messages after `page`.
     pub cursor: Option<JobCursor>,
-    /// The targets that have their own places. Empty before [`Formats::V0_3`](crate::control::Formats::V0_3).
+    /// The targets that have their own places.
     pub deferred: DeferredTargets,
     /// The target whose backlog or attempts it waits for.
     pub waits_for: Option<ServiceName>,

@@ -36,9 +36,9 @@ pub enum Action {
     Cancel,
     /// Sends a message that has ended again, as a new one.
     Resend,
-    /// Erases the content of a message or a saga that has ended. Needs the formats of version 0.4.
+    /// Erases the content of a message or a saga that has ended.
     Erase,
-    /// Gives a subscriber its copy of an earlier publication. Only a subscription begins it. Needs the formats of version 0.4.
+    /// Gives a subscriber its copy of an earlier publication. Only a subscription begins it.
     Backfill,
 }
 
@@ -69,12 +69,8 @@ impl Action {
     }
 
     /// Whether it takes the messages of an ordering key one by one, in a [`KeyOrder`](super::KeyOrder).
-    pub fn follows_key_order(self, formats: Formats) -> bool {
-        match self {
-            // An earlier leader would read the list from its beginning.
-            Self::Cancel => formats >= Formats::V0_5,
-            _ => self.fills_backlog() && formats >= Formats::V0_4,
-        }
+    pub const fn follows_key_order(self) -> bool {
+        matches!(self, Self::Cancel) || self.fills_backlog()
     }
 
     /// The states of messages that it can apply to. If the job names no state, it is for the first of them, as many as the number
@@ -100,7 +96,7 @@ pub struct Selector {
     pub sender: Option<ServiceName>,
     /// Of this type.
     pub message_type: Option<Arc<str>>,
-    /// Of this tenant. Needs the formats of version 0.5.
+    /// Of this tenant.
     pub tenant: Option<Arc<str>>,
     /// In this state; in the usual states for the action if `None`.
     pub status: Option<Status>,

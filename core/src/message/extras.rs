@@ -28,26 +28,25 @@ pub struct Extras {
     /// The run, if a schedule has sent the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleOrigin>,
-    /// Whether it stays the head of its ordering key as a dead letter. Needs the formats of version 0.4.
+    /// Whether it stays the head of its ordering key as a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
-    /// The dead letter that the store discards when it accepts this message. Needs the formats of version 0.4.
+    /// The dead letter that the store discards when it accepts this message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<MessageId>,
-    /// Set if the message was accepted as a publication: the clock of the control state that said so, in milliseconds. Needs the
-    /// formats of version 0.4.
+    /// Set if the message was accepted as a publication: the clock of the control state that said so, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_as_of: Option<i64>,
-    /// When its content was erased. Needs the formats of version 0.4.
+    /// When its content was erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erased_at: Option<Timestamp>,
-    /// Whether a backfill has made this copy, after the fan-out of its publication. Needs the formats of version 0.4.
+    /// Whether a backfill has made this copy, after the fan-out of its publication.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backfill: bool,
-    /// The saga whose end this message announces. Needs the formats of version 0.5.
+    /// The saga whose end this message announces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_saga: Option<SagaId>,
-    /// On whose behalf it is sent. Needs the formats of version 0.5.
+    /// On whose behalf it is sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Arc<str>>,
 }

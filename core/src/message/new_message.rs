@@ -224,8 +224,7 @@ pub enum HoldKind {
         /// When the sender is first asked.
         check_at: Timestamp,
     },
-    /// It is a copy with an ordering key, and waits until its subscriber has the earlier publications. Needs the formats of
-    /// version 0.4.
+    /// It is a copy with an ordering key, and waits until its subscriber has the earlier publications.
     Backfill,
 }
 

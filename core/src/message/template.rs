@@ -35,7 +35,7 @@ pub struct Template {
     pub ttl_s: Option<u64>,
     /// Whether the target's response is kept whole.
     pub keep_reply: bool,
-    /// Its tenant. Needs the formats of version 0.5.
+    /// Its tenant.
     pub tenant: Option<Arc<str>>,
 }
 

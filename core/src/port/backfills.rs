@@ -30,7 +30,7 @@ impl HeldCopy {
     pub const BATCH_SIZE: u32 = 1_000;
 }
 
-/// The backfills' part of the message store. Its writes need the formats of version 0.4.
+/// The backfills' part of the message store.
 #[async_trait]
 pub trait BackfillStore: Send + Sync + 'static {
     /// Adds a subscriber to those that a publication was fanned out to, unless it is among them. Changes no other message.

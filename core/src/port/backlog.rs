@@ -13,7 +13,7 @@ pub enum BacklogBound {
     Bytes,
     /// How long the first deliverable message has been waiting for its turn.
     Age,
-    /// How many are scheduled for later, or their bytes. Needs the formats of version 0.5.
+    /// How many are scheduled for later, or their bytes.
     Scheduled,
 }
 

@@ -1,5 +1,5 @@
 //! The store as consumers and waiting callers use it. Unlike the [`DeliveryQueue`](super::DeliveryQueue), it works on every node,
-//! and no broker is involved. Its writes need the formats of version 0.3.
+//! and no broker is involved.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -127,8 +127,7 @@ pub trait DeliveryQueue: Send + Sync + 'static {
     async fn claim(&self, wants: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError>;
 
     /// Claims the newest due message of `target` that has not failed yet, whatever its priority: of all messages, it is the least
-    /// likely to be the cause of the target's failures. `None` if there is none, or if the store cannot do this until an upgrade
-    /// is finished.
+    /// likely to be the cause of the target's failures. `None` if there is none.
     async fn claim_untried(
         &self,
         target: &ServiceName,

@@ -121,7 +121,7 @@ pub enum AcceptMode {
     /// All or none: in one entry.
     Atomic,
     /// Each message on its own, and none is refused for a full backlog: it is stored as the dead letter `backlog_full`, and its
-    /// [`Accepted::status`] says so. Not for held messages. Needs the formats of version 0.3.
+    /// [`Accepted::status`] says so. Not for held messages.
     DeadLetterIfFull,
     /// Each message on its own, whatever its target's backlog holds.
     Always,
@@ -321,7 +321,7 @@ pub trait MessageStore: Send + Sync + 'static {
     async fn discard(&self, id: MessageId, deadline: Instant) -> Result<DeadLetterOutcome, StoreError>;
 
     /// Does what [`Record::erase`] does, in one write, and removes the correlation ids. Returns the state of each message, in order;
-    /// `None` if there is no such message. Needs the formats of version 0.4.
+    /// `None` if there is no such message.
     async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError>;
 
     /// The first `limit` rows of the archive whose ids are not below `from`, by id. Sees every write acknowledged before the call.

@@ -39,7 +39,7 @@ pub struct Definition {
     pub timeout_s: u32,
     /// The steps, in order.
     pub steps: Vec<Step>,
-    /// The message that announces its end. Its content is the context of the caller. Needs the formats of version 0.5.
+    /// The message that announces its end. Its content is the context of the caller.
     pub on_end: Option<Template>,
     /// The [trace](crate::trace) of its messages.
     pub traceparent: Option<Arc<str>>,

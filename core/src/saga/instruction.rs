@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::{Observation, Outcome, Report, Saga};
-use crate::control::Formats;
 use crate::message::Status;
 use crate::time::Timestamp;
 
@@ -41,7 +40,6 @@ impl Saga {
         message: Option<Observation>,
         now: Timestamp,
         retention: Duration,
-        formats: Formats,
     ) -> Instruction {
         if !self.is_moved_by(Outcome::Delivered) {
             return Instruction::Stop;
@@ -53,9 +51,7 @@ impl Saga {
         let is_only_message = self.is_only_message(now, retention);
         let is_certain = match report.outcome {
             // A pivot that is a dead letter can still be replayed.
-            Outcome::NotSent if self.is_at_pivot() => {
-                is_only_message && status == Status::Cancelled && formats >= Formats::V0_4
-            }
+            Outcome::NotSent if self.is_at_pivot() => is_only_message && status == Status::Cancelled,
             Outcome::NotSent => is_only_message && self.is_before_pivot(),
             // Elsewhere, a rejection and a failure lead to the same move.
             Outcome::Rejected if self.is_at_pivot() || self.was_restored => {

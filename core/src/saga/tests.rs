@@ -8,7 +8,6 @@ use uuid::Uuid;
 
 use super::Outcome::{Delivered, Failed, NotSent, Rejected};
 use super::*;
-use crate::control::Formats;
 use crate::delivery::{self, AttemptResult, RetryPolicy, TargetResponse, TransportError};
 use crate::id::{NodeId, SagaId};
 use crate::message::Status::{Cancelled, DeadLetter, Discarded};
@@ -113,8 +112,8 @@ fn observe(status: message::Status, policy: &RetryPolicy, responses: &[TargetRes
 }
 
 /// Where the saga is once its leader has reported this end of its message.
-fn position_after(saga: &Saga, end: Observation, formats: Formats) -> String {
-    let Instruction::Report(report) = saga.instruction(Some(end), START, DAY, formats) else {
+fn position_after(saga: &Saga, end: Observation) -> String {
+    let Instruction::Report(report) = saga.instruction(Some(end), START, DAY) else {
         panic!("nothing is reported");
     };
 
@@ -144,11 +143,7 @@ fn a_pivot_is_rejected_only_if_its_participant_says_so_or_no_attempt_can_have_do
         (retry_on(422), vec![TIMEOUT, http(422)], "pivot_unknown 1"),
     ] {
         let end = observe(Discarded, &policy, &responses);
-        assert_eq!(
-            position_after(&after("cp", &[Delivered]), end, Formats::NEWEST),
-            expected,
-            "{responses:?}"
-        );
+        assert_eq!(position_after(&after("cp", &[Delivered]), end), expected, "{responses:?}");
     }
 }
 
@@ -170,18 +165,13 @@ fn a_422_that_was_retried_keeps_its_reply_unless_that_was_cut() {
 
 #[test]
 fn a_pivot_that_is_cancelled_before_it_was_sent_makes_the_saga_compensate() {
-    for (status, response, formats, expected) in [
-        (Cancelled, NO_CONNECTION, Formats::V0_4, "compensating 0"),
-        (Cancelled, NO_CONNECTION, Formats::V0_3, "pivot_unknown 1"),
-        (Cancelled, TIMEOUT, Formats::V0_4, "pivot_unknown 1"),
-        (DeadLetter, NO_CONNECTION, Formats::V0_4, "pivot_unknown 1"),
+    for (status, response, expected) in [
+        (Cancelled, NO_CONNECTION, "compensating 0"),
+        (Cancelled, TIMEOUT, "pivot_unknown 1"),
+        (DeadLetter, NO_CONNECTION, "pivot_unknown 1"),
     ] {
         let end = observe(status, &RetryPolicy::default(), &[response]);
-        assert_eq!(
-            position_after(&after("cp", &[Delivered]), end, formats),
-            expected,
-            "{status}, {formats:?}"
-        );
+        assert_eq!(position_after(&after("cp", &[Delivered]), end), expected, "{status}");
     }
 }
 
@@ -200,7 +190,7 @@ fn after_a_retry_or_a_restore_only_a_422_proves_that_the_pivot_has_not_happened(
             (Discarded, http(422), "compensating 0"),
         ] {
             let end = observe(status, &RetryPolicy::default(), &[response]);
-            assert_eq!(position_after(&saga, end, Formats::NEWEST), expected);
+            assert_eq!(position_after(&saga, end), expected);
         }
     }
 }
@@ -330,10 +320,7 @@ fn a_message_counts_as_not_sent_only_while_the_store_would_still_have_an_earlier
         [(START, DAY, NotSent), (START.plus(DAY), DAY, Failed), (START, Duration::from_secs(1), Failed)]
     {
         let report = Report { error: Some("cancelled".into()), ..outcome.into() };
-        assert_eq!(
-            saga.instruction(cancelled.clone(), now, retention, Formats::NEWEST),
-            Instruction::Report(report)
-        );
+        assert_eq!(saga.instruction(cancelled.clone(), now, retention), Instruction::Report(report));
     }
 }
 
@@ -383,7 +370,7 @@ fn a_pivot_that_no_release_could_read_is_stuck_and_not_rejected() {
 
     let end = Observation::new(&record, false);
 
-    assert_eq!(position_after(&after("cp", &[Delivered]), end, Formats::NEWEST), "pivot_unknown 1");
+    assert_eq!(position_after(&after("cp", &[Delivered]), end), "pivot_unknown 1");
 }
 
 /// A saga with an end message. The reply to each message is its number.

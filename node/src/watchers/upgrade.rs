@@ -148,11 +148,6 @@ mod tests {
         let mut old = Cluster::default();
         old.admit(1, "0.3.0");
         old.admit(1, "0.4.0");
-        assert_eq!(
-            limit(Some(HistoryLimit::Auto), &old.machine),
-            HistoryLimit::Unlimited,
-            "it can still go back"
-        );
         old.apply(Command::FinishUpgrade(Formats::V0_4));
         assert_eq!(limit(None, &old.machine), HistoryLimit::Unlimited);
         assert_eq!(limit(Some(HistoryLimit::Auto), &old.machine), HistoryLimit::Auto);

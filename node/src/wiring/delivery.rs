@@ -155,7 +155,6 @@ fn start_health_checks(
     .map_err(metrics_error)?;
     let direct = delivery::DirectSender {
         outbound: outbound.clone(),
-        registry: ports.state.clone(),
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
         node: ports.node,

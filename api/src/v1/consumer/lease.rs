@@ -57,9 +57,7 @@ pub(super) async fn nack(
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let NackInput { attempt, delay_seconds, reject, reason } = json::read_valid(&body.bytes, read_nack)?;
     let delay = delay_seconds.map(|seconds| Duration::from_secs(seconds.into()));
-    let unreadable = change.headers.get(Unreadable::HEADER);
-    let unreadable =
-        unreadable.and_then(|value| Unreadable::parse(value.as_bytes(), hub.view.current().formats));
+    let unreadable = change.headers.get(Unreadable::HEADER).map(|value| Unreadable::parse(value.as_bytes()));
     let nack = Nack { delay, reject, unreadable, reason: reason.map(Arc::from) };
 
     let deadline = hub.deadline();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::Formats;
 use hub_core::delivery::DeadReason;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::message::{Status, Template};
@@ -287,7 +286,7 @@ impl World {
         let message = self.store.get(&self.saga.current.message);
         let observation = message.map(|message| self.observe(message));
         let retention = if self.bug == Bug::IgnoresRetention { Duration::MAX } else { self.retention };
-        match self.saga.instruction(observation.clone(), self.now, retention, Formats::NEWEST) {
+        match self.saga.instruction(observation.clone(), self.now, retention) {
             Instruction::AwaitEnd
             | Instruction::AwaitRelease
             | Instruction::AwaitReplay

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::{Command, Formats, State};
+use hub_core::control::State;
 use hub_core::id::NodeId;
 use hub_core::message::{Filter, Record};
 use hub_core::port::{BacklogLimits, Clock, MessageStore};
@@ -56,7 +56,6 @@ impl DriverHarness {
     pub(super) async fn new(backlog: BacklogLimits) -> Self {
         let embedded = EmbeddedStore::open(backlog).await;
         let control = FakeControl::new(NodeId(1), &embedded.clock);
-        control.apply(Command::FinishUpgrade(Formats::NEWEST));
         let ports = Ports {
             stats: Recorder::new(embedded.clock.clone()),
             registry: control.state.subscribe(),

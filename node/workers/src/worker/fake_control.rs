@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 
 use async_trait::async_trait;
-use hub_core::control::{Command, Machine, Registration, Reply, State};
+use hub_core::control::{Command, Formats, Machine, Registration, Reply, State};
 use hub_core::delivery::RetryPolicy;
 use hub_core::id::{NodeId, RequestId};
 use hub_core::port::{
@@ -29,17 +29,19 @@ pub(crate) struct FakeControl {
 }
 
 impl FakeControl {
-    /// Without services; `leader` leads.
+    /// Without services, and with the formats of a new cluster; `leader` leads.
     pub(crate) fn new(leader: NodeId, clock: &Arc<impl Clock>) -> Arc<Self> {
         let leading = Leadership { term: 1, leader: Some(leader), ready: true };
-        Arc::new(Self {
+        let control = Arc::new(Self {
             machine: Mutex::default(),
             state: watch::Sender::new(State::default()),
             leadership: watch::Sender::new(leading),
             clock: clock.clone(),
             proposals: AtomicU32::new(0),
             fails: AtomicBool::new(false),
-        })
+        });
+        control.apply(Command::FinishUpgrade(Formats::NEWEST));
+        control
     }
 
     /// Applies a command in an entry of the current term.

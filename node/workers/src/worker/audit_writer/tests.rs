@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::breaker::{Initiator, State as Standing, Transition, TransitionReason};
-use hub_core::control::{Command, Formats, JobCommand};
+use hub_core::control::{Command, JobCommand};
 use hub_core::id::NodeId;
 use hub_core::job::{Action, JobId, JobSpec, Selector};
 use hub_core::port::{Leadership, StoreError};
@@ -140,7 +140,6 @@ fn moves_of_the_cluster_and_what_was_seen_are_left_out() {
 #[test]
 fn a_job_is_recorded_once_with_its_filter_and_its_counts() {
     let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
-    control.apply(Command::FinishUpgrade(Formats::V0_4));
     let selector = Selector { correlation_id: Some("customer-42".into()), ..Selector::default() };
     let spec = JobSpec {
         action: Action::Erase,

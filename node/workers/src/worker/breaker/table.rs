@@ -11,7 +11,7 @@ use hub_core::breaker::{
     Refused, Report,
 };
 use hub_core::concurrency::{Bounds, HandlerTime, Limiter, LoadSignal};
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::delivery::{Evidence, RetryBudget};
 use hub_core::id::{InstanceId, NodeId, ServiceName};
 use hub_core::outlier::{
@@ -615,10 +615,7 @@ impl Shared {
             {
                 self.metrics.decision.observe(instant.saturating_duration_since(changed_at).as_secs_f64());
             }
-            // Before the upgrade is finished, a node may run a version that cannot read that a lease was not used.
-            if let Some(record) = record
-                && state.formats >= Formats::V0_2
-            {
+            if let Some(record) = record {
                 match target.local.return_lease(record, self.me, now) {
                     Some(at) if at > now => pending.check_at(at),
                     Some(_) => self.metrics.probed(ProbeOutcome::Unused),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{CallPermit, CallSample, Config, Gate, Phase, Probe, ProbeOutcome, Record};
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::delivery::Evidence;
 use hub_core::id::NodeId;
 use hub_core::outlier::InstanceLoad;
@@ -191,10 +191,7 @@ fn a_lease_that_was_not_used_goes_back_once_every_node_can_read_that() {
     assert_eq!(breakers.limit(&service).gate, Gate::BlockedUntil(lease_until));
     breakers.shared().on_probe_granted(&service.name, &record);
     let unused = (service.name, 4, ProbeOutcome::Unused);
-    for (formats, outcomes) in [(Formats::V0_1, vec![]), (Formats::V0_2, vec![unused])] {
-        state.formats = formats;
-        assert_eq!(breakers.shared().collect_reports(&state, true).outcomes, outcomes, "{formats:?}");
-    }
+    assert_eq!(breakers.shared().collect_reports(&state, true).outcomes, [unused]);
 }
 
 #[test]
@@ -231,10 +228,9 @@ fn a_change_that_concerns_only_transactions_gives_no_work() {
     assert!(!needs_processing(&seen, &later, 10), "which is not there yet");
     let mut tripped = later.clone();
     tripped.breakers.insert(service.name.clone(), Arc::new(Record { epoch: 9, ..Record::default() }));
-    let mut changed = later.clone();
+    let mut changed = later;
     changed.services.insert(service.name.clone(), Arc::new(service));
-    let upgraded = State { formats: Formats::V0_2, ..later };
-    for state in [tripped, changed, upgraded] {
+    for state in [tripped, changed] {
         assert!(needs_processing(&seen, &state, 0));
     }
 }

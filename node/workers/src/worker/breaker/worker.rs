@@ -311,7 +311,6 @@ pub(super) fn needs_processing(seen: &State, now: &State, last_advance_index: u6
     let is_same = seen.breakers.ptr_eq(&now.breakers)
         && seen.services.ptr_eq(&now.services)
         && seen.breaker_defaults == now.breaker_defaults
-        && seen.formats == now.formats
         && seen.cluster == now.cluster;
     !is_same || (seen.revision < last_advance_index && last_advance_index <= now.revision)
 }

@@ -306,12 +306,11 @@ impl AttemptRunner {
         let random_below = |bound| self.ids.random_below(bound);
         match result {
             Ok(CallResponse { defer: Some(value), .. }) => {
-                let deferral = Deferral::parse(value, self.shared.formats());
+                let deferral = Deferral::parse(value);
                 AttemptResult::from_deferral(deferral, policy, retries_done, max_retries, now, random_below)
             }
-            Ok(CallResponse { unreadable: Some(value), status, .. })
-                if let Some(part) = Unreadable::parse(value.as_bytes(), self.shared.formats()) =>
-            {
+            Ok(CallResponse { unreadable: Some(value), status, .. }) => {
+                let part = Unreadable::parse(value.as_bytes());
                 let extras = claimed.message.extras.as_deref();
                 let age = now.since(claimed.message.created_at);
                 let state =
@@ -363,12 +362,11 @@ impl AttemptRunner {
         let last_success = self.shared.breakers.last_success(&prepared.service);
         match GoneScope::classify(&prepared.service, message.created_at, is_repeat, last_success, now) {
             GoneScope::Undecided { until } => SettleOutcome::RetryAt { at: until, counted: false },
-            GoneScope::Service
-                if self.gone.pause(&self.shared, &prepared.service, &prepared.instance, message.id) =>
-            {
+            GoneScope::Service => {
+                self.gone.pause(&prepared.service, &prepared.instance, message.id);
                 SettleOutcome::RetryAt { at: now.plus(GONE_RETRY_DELAY), counted: false }
             }
-            GoneScope::Service | GoneScope::Message => {
+            GoneScope::Message => {
                 self.dead_letter(&prepared.service.name, DeadReason::Gone, classified.error.clone())
             }
         }

@@ -14,14 +14,11 @@ use hub_outbound::delivery::Delivery;
 use hub_outbound::{CallResponse, Outbound};
 
 use super::attempt::attempt_record;
-use crate::worker::Registry;
 
 /// Makes single attempts, and reports the result only to the caller.
 pub struct DirectSender {
     /// The HTTP client for targets.
     pub outbound: Outbound,
-    /// The control state.
-    pub registry: Registry,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Random numbers.
@@ -50,14 +47,9 @@ impl DirectDelivery for DirectSender {
         };
         let policy = RetryPolicy::default();
         let classified = match &response {
-            Ok(CallResponse { defer: Some(value), .. }) => AttemptResult::from_deferral(
-                Deferral::parse(value, self.registry.borrow().formats),
-                &policy,
-                0,
-                0,
-                now.time,
-                |_| 0,
-            ),
+            Ok(CallResponse { defer: Some(value), .. }) => {
+                AttemptResult::from_deferral(Deferral::parse(value), &policy, 0, 0, now.time, |_| 0)
+            }
             _ => AttemptResult::from_response(&target_response, &policy, 0, 0, now.time, |_| 0),
         };
         let made = (1, self.node);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::{Command, Formats, Gone, Reply};
+use hub_core::control::{Command, Gone, Reply};
 use hub_core::id::MessageId;
 use hub_core::port::{Committed, IdSource, Replicator, Submitted};
 use hub_core::registry::{Instance, Service};
@@ -55,17 +55,8 @@ impl GoneScope {
 pub(super) struct GoneReporter(UnboundedSender<(Gone, MessageId)>);
 
 impl GoneReporter {
-    /// Pauses the service soon. Returns `false` while the cluster has older nodes that do not know this command.
-    pub(super) fn pause(
-        &self,
-        shared: &Shared,
-        service: &Service,
-        instance: &Instance,
-        message: MessageId,
-    ) -> bool {
-        if shared.registry().borrow().formats < Formats::V0_2 {
-            return false;
-        }
+    /// Pauses the service soon.
+    pub(super) fn pause(&self, service: &Service, instance: &Instance, message: MessageId) {
         let gone = Gone {
             service: service.name.clone(),
             instance: instance.id.clone(),
@@ -74,7 +65,6 @@ impl GoneReporter {
         };
         // The receiver may have ended because the node stops. The next attempt will report it again.
         let _ = self.0.send((gone, message));
-        true
     }
 }
 
@@ -115,8 +105,7 @@ impl Pauser {
         }
         let service = gone.service.clone();
         let instance = gone.instance.clone();
-        let can_name = self.shared.registry().borrow().formats >= Formats::V0_3;
-        let command = if can_name { Command::GoneForMessage(gone, message) } else { Command::Gone(gone) };
+        let command = Command::GoneForMessage(gone, message);
         let proposal = Submitted { request: self.ids.request_id(), command };
         let deadline = self.shared.clock.instant() + PROPOSE_TIMEOUT;
         match self.control.propose(proposal, deadline).await {

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use hub_core::breaker::{CallPermit, Gate};
-use hub_core::control::Formats;
 use hub_core::delivery::{Admission, Settlement, may_call};
 use hub_core::id::{InstanceId, ServiceName};
 use hub_core::message::Message;
@@ -123,11 +122,6 @@ impl Shared {
     /// The current registration of a service.
     pub(super) fn service(&self, name: &ServiceName) -> Option<Arc<Service>> {
         self.registry.borrow().services.get(name).cloned()
-    }
-
-    /// The formats that the cluster writes.
-    pub(super) fn formats(&self) -> Formats {
-        self.registry.borrow().formats
     }
 
     /// See [`Jobs::min_backoff`](hub_core::job::Jobs::min_backoff).

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hub_core::control::{Formats, JobCommand, Registration, TopicCommand};
+use hub_core::control::{JobCommand, Registration, TopicCommand};
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::job::{Job, JobCounts, JobId};
@@ -41,7 +41,6 @@ struct Hub {
 async fn with_hub(backlog: BacklogLimits, test: impl AsyncFnOnce(&Hub)) {
     let embedded = EmbeddedStore::open(BacklogLimits::NONE).await;
     let control = FakeControl::new(NodeId(1), &embedded.clock);
-    control.apply(Command::FinishUpgrade(Formats::V0_4));
     for (service, mode) in
         [(TOPIC, DeliveryMode::Topic), ("old", DeliveryMode::Pull), ("new", DeliveryMode::Pull)]
     {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hub_core::control::{Command, Formats, State, TopicCommand};
+use hub_core::control::{Command, State, TopicCommand};
 use hub_core::id::RequestId;
 use hub_core::port::{HeldCopy, Submitted, SubscriptionId};
 use hub_core::topic::BackfillPhase;
@@ -27,7 +27,7 @@ pub(super) async fn release(ports: &Ports) {
         let state = ports.state.borrow().clone();
         let mut subscriptions = unfinished(&state);
 
-        if state.formats >= Formats::V0_4 && ports.clock.instant() >= next_search {
+        if ports.clock.instant() >= next_search {
             next_search = ports.clock.instant() + SEARCH_INTERVAL;
             match ports.backfills.holding_subscriptions().await {
                 Ok(found) => subscriptions.extend(found),

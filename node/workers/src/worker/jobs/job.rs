@@ -234,7 +234,7 @@ impl<'a> JobRunner<'a> {
             cursor = found.next;
         }
 
-        let keeps_order = has_keys && action.follows_key_order(self.ports.state.borrow().formats);
+        let keeps_order = has_keys && action.follows_key_order();
         let start = match (keeps_order, has_dead_heads) {
             (false, _) if action == Action::Backfill => JobCursor::UNKEYED,
             (false, _) => JobCursor::default(),

@@ -9,7 +9,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::job::{
     Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, KeyedList, ScanPage,
@@ -185,7 +184,7 @@ impl<'a> PageReader<'a> {
     ) -> Result<Option<JobCursor>, StoreError> {
         let mut spec = builder.job.spec.clone();
         spec.selector.target = target.cloned().or(spec.selector.target);
-        let may_defer = spec.selector.target.is_none() && self.ports.state.borrow().formats >= Formats::V0_3;
+        let may_defer = spec.selector.target.is_none();
         let limit = spec.per_second.clamp(MIN_READ_SIZE, MAX_PAGE_SIZE);
         let items_before = builder.items.len();
         for _ in 0..MAX_EMPTY_READS {

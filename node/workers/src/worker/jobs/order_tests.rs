@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hub_core::control::{Formats, JobCommand};
+use hub_core::control::JobCommand;
 use hub_core::delivery::{DeadReason, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::job::{Action, JobId, Selector};
@@ -49,7 +49,6 @@ fn numbers(messages: &[Message]) -> Vec<u32> {
 /// Runs a job until it ends or waits for room, and returns how many messages it has done.
 async fn run_job(embedded: &EmbeddedStore, action: Action, ids: &[MessageId], backlog: BacklogLimits) -> u64 {
     let control = FakeControl::new(NodeId(1), &Arc::new(HubClock::default()));
-    control.apply(Command::FinishUpgrade(Formats::V0_5));
     let selector =
         Selector { target: Some("ledger".parse().unwrap()), ids: ids.into(), ..Selector::default() };
     let spec = JobSpec {

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
 use hub_core::access::enforce;
-use hub_core::control::Formats;
 use hub_core::erasure::Eraser;
 use hub_core::id::{MessageId, SagaId};
 use hub_core::job::{Action, Exclusion, ItemOutcome, Job, JobCounts, JobItem, prior_outcome, resend_message};
@@ -155,13 +154,10 @@ impl PageRunner<'_> {
     }
 
     async fn cancel(&self, id: MessageId) -> Result<ItemOutcome, StoreError> {
-        let may_postpone = self.ports.state.borrow().formats >= Formats::V0_3;
         Ok(match self.ports.store.cancel(id, self.deadline).await? {
             CancelOutcome::Cancelled { .. } => ItemOutcome::Done,
             // A list that lags shows a message again that the job has already counted.
-            CancelOutcome::Conflict(Status::Delivering | Status::Cancelled) if may_postpone => {
-                ItemOutcome::Postponed
-            }
+            CancelOutcome::Conflict(Status::Delivering | Status::Cancelled) => ItemOutcome::Postponed,
             CancelOutcome::Conflict(_) | CancelOutcome::NotFound => ItemOutcome::Skipped,
         })
     }

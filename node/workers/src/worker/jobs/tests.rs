@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hub_core::control::{Command, Formats, JobCommand, Reply, RestoreHold};
+use hub_core::control::{Command, JobCommand, Reply, RestoreHold};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::job::{Action, Job, JobCounts, JobId, JobSpec, Selector, Status as JobStatus};
 use hub_core::message::{Message, Priority, Record, Status};
@@ -71,13 +71,12 @@ struct Harness {
 impl Harness {
     /// A job that sends five letters a second.
     fn new(fatal: u32) -> Self {
-        Self::of(Action::Replay, Formats::V0_2, fatal)
+        Self::of(Action::Replay, fatal)
     }
 
-    fn of(action: Action, formats: Formats, fatal: u32) -> Self {
+    fn of(action: Action, fatal: u32) -> Self {
         let clock = Arc::new(HubClock::paused());
         let control = FakeControl::new(NodeId(1), &clock);
-        control.apply(Command::FinishUpgrade(formats));
         let order = JobSpec {
             action,
             selector: Selector { sender: Some("shop".parse().unwrap()), ..Selector::default() },
@@ -189,7 +188,7 @@ async fn a_job_waits_while_the_backlog_is_half_full() {
 
 #[tokio::test(start_paused = true)]
 async fn an_erasure_runs_before_a_restored_cluster_is_resumed_and_skips_dead_letters() {
-    let harness = Harness::of(Action::Erase, Formats::V0_4, 0);
+    let harness = Harness::of(Action::Erase, 0);
     let hold = RestoreHold { backup_at: Timestamp::EPOCH };
     harness.control.state.send_modify(|state| state.restore_hold = Some(hold));
 
@@ -223,7 +222,7 @@ async fn a_job_that_is_stopped_leaves_the_rest() {
 
 #[tokio::test(start_paused = true)]
 async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_it() {
-    let harness = Harness::of(Action::Replay, Formats::V0_3, 0).with_billing();
+    let harness = Harness::of(Action::Replay, 0).with_billing();
     harness.store.depth.store(6, Ordering::SeqCst);
     let job = harness.lead_until(JobStatus::Waiting).await;
     assert_eq!((job.waits_for.clone(), job.counts.done, job.remaining()), (Some(stock()), 4, Some(8)));
@@ -236,14 +235,6 @@ async fn a_target_without_room_holds_up_no_other_and_the_next_leader_returns_to_
     assert_eq!(job.counts, JobCounts { done: u64::from(DEAD_LETTERS), ..JobCounts::default() });
     let sent = harness.store.sent.lock().clone();
     assert!(sent.len() == DEAD_LETTERS as usize && sent.values().all(|times| *times == 1), "{sent:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn before_the_upgrade_is_finished_a_job_waits_for_all_targets() {
-    let harness = Harness::new(0).with_billing();
-    harness.store.depth.store(6, Ordering::SeqCst);
-    let job = harness.lead_until(JobStatus::Waiting).await;
-    assert_eq!((job.counts.done, job.deferred.len()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -280,7 +271,7 @@ async fn pages(harness: &Harness, before_page: impl Fn(u64)) -> Vec<Vec<u128>> {
 #[tokio::test(start_paused = true)]
 async fn each_message_is_chosen_once_whenever_its_target_has_room() {
     for depths in 0..3_u64.pow(4) {
-        let harness = Harness::of(Action::Replay, Formats::V0_3, 0);
+        let harness = Harness::of(Action::Replay, 0);
         // More letters of billing than fit into one page.
         for record in harness.store.records.lock().values_mut().skip(1).take(8) {
             record.message.target = "billing".parse().unwrap();
@@ -299,7 +290,7 @@ async fn each_message_is_chosen_once_whenever_its_target_has_room() {
 
 #[tokio::test(start_paused = true)]
 async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
-    let harness = Harness::of(Action::Resend, Formats::V0_3, 0).with_billing();
+    let harness = Harness::of(Action::Resend, 0).with_billing();
     for record in harness.store.records.lock().values_mut() {
         record.status = Status::Delivered;
     }
@@ -309,7 +300,7 @@ async fn a_resend_passes_over_a_target_whose_store_would_refuse_new_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancel_job_waits_for_running_attempts_and_counts_each_message_once() {
-    let harness = Harness::of(Action::Cancel, Formats::V0_3, 0);
+    let harness = Harness::of(Action::Cancel, 0);
     let set = |numbers: std::ops::RangeInclusive<u128>, status| {
         for number in numbers {
             harness.store.records.lock().get_mut(&MessageId(Uuid::from_u128(number))).unwrap().status =

@@ -6,7 +6,7 @@ mod writer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hub_core::control::{Command, DatabaseCommand, Formats};
+use hub_core::control::{Command, DatabaseCommand};
 use hub_core::id::MessageId;
 use hub_core::port::{MarkerStore, StoreError};
 use hub_core::reloadable::Reloadable;
@@ -32,19 +32,15 @@ struct Shared {
 }
 
 impl Markers {
-    fn active(&self) -> Option<&Shared> {
-        self.0.as_ref().filter(|shared| shared.ports.registry.borrow().formats >= Formats::V0_4)
-    }
-
     /// Whether the cluster writes markers.
-    pub(super) fn is_active(&self) -> bool {
-        self.active().is_some()
+    pub(super) const fn is_active(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Waits for a new marker. From then on, the cluster notices if the database loses a write that it had at this call. Fails if
     /// it has lost one already. Calls that arrive together share a marker.
     pub(super) async fn record(&self) -> Result<(), StoreError> {
-        let Some(shared) = self.active() else { return Ok(()) };
+        let Some(shared) = &self.0 else { return Ok(()) };
         let failed =
             || StoreError::Unavailable { reason: "no marker could be recorded".to_owned(), retryable: true };
 
@@ -58,7 +54,7 @@ impl Markers {
 
     /// Whether a failover may have lost writes since `time` that no marker covered yet.
     pub(super) async fn may_lack_writes_since(&self, time: Timestamp) -> Result<bool, StoreError> {
-        let Some(shared) = self.active() else { return Ok(false) };
+        let Some(shared) = &self.0 else { return Ok(false) };
 
         let primary_since = shared.store.primary_since(shared.ports.deadline()).await?;
         Ok(primary_since.is_none_or(|since| time <= since))
@@ -70,7 +66,7 @@ impl Markers {
         &self,
         messages: Vec<(TransactionId, MessageId, Timestamp)>,
     ) -> Result<(), StepError> {
-        let Some(shared) = self.active() else { return Ok(()) };
+        let Some(shared) = &self.0 else { return Ok(()) };
 
         let retained_since = shared.retained_since();
         let lost = messages.into_iter().filter(|(.., decided_at)| *decided_at >= retained_since);

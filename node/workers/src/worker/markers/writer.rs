@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::control::{Command, DatabaseCommand, Formats, Marker, State};
+use hub_core::control::{Command, DatabaseCommand, Marker};
 use hub_core::log_throttle::LogThrottle;
 use hub_core::port::{IdSource, MarkerStatus, MarkerStore};
 use hub_core::reloadable::Reloadable;
@@ -152,7 +152,6 @@ impl MarkerWriter {
 #[async_trait]
 impl Worker for MarkerWriter {
     async fn run(self, tokens: ShutdownTokens) {
-        let is_paused = |state: &State| state.formats < Formats::V0_4;
-        tokens.soft.run_until_cancelled(self.shared.ports.while_leading(is_paused, || self.lead())).await;
+        tokens.soft.run_until_cancelled(self.shared.ports.while_leading(|_| false, || self.lead())).await;
     }
 }

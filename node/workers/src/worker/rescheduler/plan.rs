@@ -190,7 +190,7 @@ impl Plan {
 mod tests {
     use std::sync::Arc;
 
-    use hub_core::control::{Command, Formats};
+    use hub_core::control::Command;
     use hub_core::registry::HealthCheck;
 
     use super::*;
@@ -249,7 +249,6 @@ mod tests {
     fn the_start_of_a_consumer_is_damped_but_the_request_of_a_person_is_not() {
         for (retries, due_after) in [(RetryScope::Nacked, 5), (RetryScope::All, 1)] {
             let mut harness = Harness::new();
-            harness.control.apply(Command::FinishUpgrade(Formats::V0_5));
             harness.register();
             harness.run_due_rounds(0, 1);
 
@@ -267,7 +266,6 @@ mod tests {
     #[test]
     fn the_round_for_the_start_of_a_consumer_is_repeated_three_times() {
         let mut harness = Harness::new();
-        harness.control.apply(Command::FinishUpgrade(Formats::V0_5));
         harness.register();
         harness
             .control

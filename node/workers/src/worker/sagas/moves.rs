@@ -126,8 +126,7 @@ impl MoveRunner {
 
     async fn instruction_from_store(&self, saga: &Saga) -> Result<Instruction, StoreError> {
         let message = self.limited(|deadline| self.observe(saga.current.message, deadline)).await?;
-        let formats = self.ports.registry.borrow().formats;
-        Ok(saga.instruction(message, self.ports.clock.now(), *self.retention.get(), formats))
+        Ok(saga.instruction(message, self.ports.clock.now(), *self.retention.get()))
     }
 
     async fn observe(&self, id: MessageId, deadline: Instant) -> Result<Option<Observation>, StoreError> {

@@ -1,6 +1,6 @@
 //! The driver against the real store, in a cluster whose time is a day ahead of the date.
 
-use hub_core::control::{Formats, ScheduleChange};
+use hub_core::control::ScheduleChange;
 use hub_core::limit::{Rate, Rates};
 use hub_core::message::Template;
 use hub_core::port::{BacklogLimits, MessageStore};
@@ -225,7 +225,6 @@ async fn runs_wait_for_the_rate_limit_of_their_sender() {
 async fn the_run_of_a_schedule_for_a_topic_is_marked_as_a_publication() {
     for is_publication in [true, false] {
         let fixture = Fixture::start(BacklogLimits::NONE).await;
-        fixture.0.control.apply(Command::FinishUpgrade(Formats::V0_4));
         fixture.put(Definition { is_publication, ..hourly() });
 
         fixture.pass(HOUR).await;

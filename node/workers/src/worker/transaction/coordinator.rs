@@ -91,7 +91,6 @@ impl Coordinator {
             let leading = async {
                 self.wait_until(|state| !state.transactions_paused()).await;
                 self.confirm_leadership().await;
-                let formats = self.ports.registry.borrow().formats;
                 let rewound_at = self.ports.registry.borrow().database.rewound_at;
                 let session = Session::new(&self.ports, &self.caller, seen.term);
                 let resolver = HeldMessageResolver::new(&self.ports, &self.caller);
@@ -101,10 +100,7 @@ impl Coordinator {
                     () = self.wait_until(State::transactions_paused) => {
                         tracing::info!("transactions are paused: no participant is called");
                     }
-                    // After an upgrade, the hub also looks for decisions that were lost in a recovery. Only a new session
-                    // considers transactions that have not changed.
-                    () = self.wait_until(|state| state.formats != formats) => {}
-                    // A new session also archives again what the database may have lost.
+                    // A new session archives again what the database may have lost.
                     () = self.wait_until(|state| state.database.rewound_at != rewound_at) => {}
                     () = session.run() => {}
                     () = resolver.run() => {}

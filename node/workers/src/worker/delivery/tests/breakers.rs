@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{BreakerOverride, CallPermit, Config, Context, Gate, Phase, Probe, Record};
-use hub_core::control::{Command, Formats};
 use hub_core::port::{BreakerView, DeliverySlots};
 use hub_core::registry::HealthCheck;
 use hub_core::time::Timestamp;
@@ -224,7 +223,6 @@ async fn an_answer_to_a_test_pauses_nothing() {
     })
     .await;
     let harness = Harness::start(Options::default()).await;
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
     harness.control.register("tested", &target.url, HealthCheck::default());
     for status in [410, 429] {
         let id = harness.send(harness.test("tested"));

@@ -1,6 +1,6 @@
 //! A service that answers that it is gone, and one that asks for keys in quotes.
 
-use hub_core::control::{Command, Formats};
+use hub_core::control::Command;
 use hub_core::delivery::{DeadReason, SettleOutcome};
 use hub_core::port::RetryScope;
 use hub_core::registry::{HealthCheck, KeyFormat, PauseCause};
@@ -12,7 +12,6 @@ use super::*;
 async fn a_service_that_is_gone_is_paused_until_it_registers_again() {
     let target = Target::start(|number| Action::Status(if number == 0 { 410 } else { 200 })).await;
     let harness = Harness::start(Options::default()).await;
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
     harness.control.register("combat", &target.url, HealthCheck::default());
     let id = harness.send(harness.message("combat"));
     let row = harness.wait_status(id, Status::Retrying).await;
@@ -36,7 +35,6 @@ async fn a_service_that_is_gone_is_paused_until_it_registers_again() {
 async fn a_message_that_gets_410_again_after_a_resume_lets_the_others_go_first_and_is_given_up() {
     let target = Target::failing_bad(Action::Status(410)).await;
     let harness = Harness::start(Options::default()).await;
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_3));
     harness.control.register("combat", &target.url, HealthCheck::default());
     let name: ServiceName = "combat".parse().unwrap();
     let bad = harness.send_bad("combat");

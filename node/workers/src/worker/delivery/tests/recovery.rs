@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::breaker::{BreakerOverride, Config, Context, Mode, Phase, Probe, Record};
-use hub_core::control::{BreakerChange, BreakerCommand, Command, Formats, HealthChange};
+use hub_core::control::{BreakerChange, BreakerCommand, Command, HealthChange};
 use hub_core::port::{Leadership, RetryScope};
 use hub_core::registry::{CheckKind, Health, HealthCheck};
 
@@ -63,7 +63,6 @@ async fn delivers_after(kind: CheckKind, before: Option<Command>, back: impl FnO
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
     let _hastening = RunningRescheduler::start(&harness);
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
     harness.control.register("back", &target.url, HealthCheck { kind, ..HealthCheck::default() });
     // The registration itself.
     harness.queue.wait_for_expedites(1).await;

@@ -1,6 +1,5 @@
 //! What a target receives, and how each of its responses ends an attempt.
 
-use hub_core::control::Formats;
 use hub_core::delivery::{AttemptOutcome, DeadReason, SettleOutcome};
 use hub_core::id::SagaId;
 use hub_core::message::{Attempt, Extras, SagaExtras};
@@ -80,15 +79,14 @@ async fn a_target_gets_the_message_with_all_its_headers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_answer_has_its_end() {
-    let cases: [(u16, Status, AttemptOutcome); 10] = [
+async fn the_status_of_a_response_decides_between_delivery_retry_and_dead_letter() {
+    let cases: [(u16, Status, AttemptOutcome); 9] = [
         (200, Status::Delivered, AttemptOutcome::Delivered),
         (204, Status::Delivered, AttemptOutcome::Delivered),
         (302, Status::DeadLetter, AttemptOutcome::Failed),
         (404, Status::DeadLetter, AttemptOutcome::Failed),
         (400, Status::DeadLetter, AttemptOutcome::Rejected),
         (422, Status::DeadLetter, AttemptOutcome::Rejected),
-        (410, Status::DeadLetter, AttemptOutcome::Rejected),
         (408, Status::DeadLetter, AttemptOutcome::Failed),
         (500, Status::DeadLetter, AttemptOutcome::Failed),
         (429, Status::DeadLetter, AttemptOutcome::Failed),
@@ -106,7 +104,6 @@ async fn each_answer_has_its_end() {
         let attempts = if outcome == AttemptOutcome::Failed { 4 } else { 1 };
         assert_eq!((row.ends.len(), target.requests().len()), (attempts, attempts), "{code}");
         let reason = match code {
-            410 => Some(DeadReason::Gone),
             400 | 422 => Some(DeadReason::Rejected),
             302 | 404 | 408 | 500 | 429 => Some(DeadReason::Exhausted),
             _ => None,
@@ -114,16 +111,16 @@ async fn each_answer_has_its_end() {
         assert_eq!(last.outcome, reason.map_or(SettleOutcome::Delivered, SettleOutcome::Dead), "{code}");
         assert_eq!(last.error.is_some(), reason.is_some());
     }
-    assert_eq!(harness.metric("hub_deliveries_total"), 25.0);
-    assert_eq!(harness.metric("hub_service_attempts_total"), 25.0);
+    assert_eq!(harness.metric("hub_deliveries_total"), 24.0);
+    assert_eq!(harness.metric("hub_service_attempts_total"), 24.0);
     assert_eq!(harness.metric("hub_service_delivery_seconds"), 2.0, "what was delivered, once");
     harness.finish().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deferral_is_a_retry_until_the_upgrade_is_finished() {
+async fn a_deferral_with_an_invalid_value_is_a_retry() {
     let defers = |number| {
-        if number == 0 { Action::With(202, "hub-defer", "600".to_owned()) } else { Action::Status(202) }
+        if number == 0 { Action::With(202, "hub-defer", "10m".to_owned()) } else { Action::Status(202) }
     };
     let target = Target::start(defers).await;
     let harness = Harness::start(Options::default()).await;
@@ -141,7 +138,6 @@ async fn a_deferral_is_a_retry_until_the_upgrade_is_finished() {
 async fn a_deferral_with_any_2xx_passes_the_claim_to_the_consumer_and_frees_the_slot() {
     let target = Target::start(|_| Action::With(200, "hub-defer", "600".to_owned())).await;
     let harness = Harness::start(Options::default()).await;
-    harness.registry.send_modify(|state| state.formats = Formats::V0_3);
     harness.register(service("combat", &[&target.url]));
     let sent_at = harness.clock.now();
     let id = harness.send(harness.message("combat"));

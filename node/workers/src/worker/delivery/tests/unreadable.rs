@@ -1,6 +1,5 @@
 //! Targets whose release cannot read a message, or that ask for a delay of one.
 
-use hub_core::control::Formats;
 use hub_core::delivery::{DeadReason, RetryPolicy, SettleOutcome};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -16,7 +15,6 @@ fn no_handler(status: u16) -> Action {
 
 async fn harness(urls: &[&str]) -> Harness {
     let harness = Harness::with_default_breakers().await;
-    harness.registry.send_modify(|state| state.formats = Formats::V0_5);
     harness.register(Service { retry: RetryPolicy::default(), ..service("shop", urls) });
     harness
 }
@@ -69,17 +67,6 @@ async fn a_flood_of_unhandled_types_opens_no_breaker_delays_no_other_type_and_en
             SettleOutcome::Dead(DeadReason::Rejected)
         );
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_status_decides_until_the_upgrade_is_finished() {
-    let target = Target::start(|_| no_handler(422)).await;
-    let harness = harness(&[&target.url]).await;
-    harness.registry.send_modify(|state| state.formats = Formats::V0_4);
-
-    let id = harness.send(harness.message("shop"));
-
-    assert_eq!(harness.wait_status(id, Status::DeadLetter).await.ends.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,13 +1,12 @@
 //! After a recovery, a participant may have followed a decision that the cluster has lost.
 
-use hub_core::control::{DriverStep, Formats};
+use hub_core::control::DriverStep;
 use hub_core::transaction::{RECOVERY_TERM_STEP, Vote};
 
 use super::*;
 
 /// Begins a transaction of both participants, of which they hear nothing yet.
 fn begin(harness: &Harness, asked: Option<RequestedPhase>, timeout_s: u32) -> Arc<Transaction> {
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
     harness.control.apply(Command::Transaction(TransactionCommand::Pause { by: "recovery".into() }));
     harness.begin(&["one", "two"], asked, timeout_s)
 }
@@ -51,18 +50,15 @@ async fn a_commit_is_made_again_wherever_the_cluster_had_lost_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_the_upgrade_starts_the_search_once_a_majority_confirms_the_leader() {
+async fn participants_are_not_asked_before_a_majority_confirms_the_leader() {
     let one = FakeParticipant::start().await;
     let two = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &one), ("two", &two)]);
-    let permit = harness.begin(&["one", "two"], None, 60);
+    let permit = begin(&harness, None, 60);
     one.set_state(permit.id, "committed");
     two.set_state(permit.id, "prepared");
-    lead(&harness, RECOVERY_TERM_STEP);
-    // Once this one has ended, the leader has seen the first one, too.
-    harness.wait(harness.begin(&["two"], Some(RequestedPhase::Commit), 60), WaitUntil::Ended).await;
     harness.majority.lose();
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
+    resume(&harness);
     harness.majority.wait_refused().await;
     assert!(one.calls().is_empty(), "another node may lead by now");
     harness.majority.regain();

@@ -193,7 +193,7 @@ async fn all_say_yes_and_all_commit() {
     let got = one.received();
     assert_eq!(got[0].headers["hub-tx-epoch"], "1");
     assert!(got[0].headers.get("hub-tx-decision-index").is_none(), "there was no decision yet");
-    assert_eq!(got[1].headers["hub-tx-decision-index"].to_str().unwrap(), "4");
+    assert_eq!(got[1].headers["hub-tx-decision-index"].to_str().unwrap(), "5");
     assert!(got[0].body.contains(r#""metadata":{"amount":1}"#), "{}", got[0].body);
     harness.store.wait_archived(ended.id).await;
 }

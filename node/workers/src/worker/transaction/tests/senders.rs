@@ -1,7 +1,7 @@
 //! Senders of held messages, which are asked for their decision, and the headers that every called service gets.
 
 use hub_core::breaker::{Phase, Probe, Record};
-use hub_core::control::{Formats, Registration};
+use hub_core::control::Registration;
 use hub_core::registry::{DeliverySettings, KeyFormat};
 use hub_core::trace::TraceContext;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -134,7 +134,6 @@ async fn every_call_has_the_headers_that_the_service_registered() {
     let participant = FakeParticipant::start().await;
     participant.respond_with("check", COMMITTED.to_owned());
     let harness = Harness::start(&[]);
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
     let delivery = DeliverySettings {
         headers: vec![("x-api-key".into(), "secret".into()), ("user-agent".into(), "mine".into())],
         idempotency_key: KeyFormat::Quoted,

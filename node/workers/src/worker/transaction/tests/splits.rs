@@ -1,6 +1,5 @@
 //! A participant that did not follow the decision: the transaction stays visible until an operator has settled it by hand.
 
-use hub_core::control::Formats;
 use prometheus::core::Collector as _;
 
 use super::*;
@@ -20,7 +19,6 @@ async fn a_split_stays_in_sight_until_it_is_settled() {
     let two = FakeParticipant::start().await;
     two.respond_with("commit", r#"{"state":"aborted"}"#.to_owned());
     let harness = Harness::start(&[("one", &one), ("two", &two)]);
-    harness.control.apply(Command::FinishUpgrade(Formats::V0_2));
     let permit = harness.begin(&["one", "two"], Some(RequestedPhase::Commit), 60);
     let ended = harness.wait(permit, WaitUntil::Ended).await;
     assert!(ended.status() == Status::Committed && ended.needs_operator());
