@@ -7,7 +7,7 @@ use std::time::Instant;
 use uuid::Uuid;
 
 use super::spec::MAX_CLOCK_SKEW;
-use super::{Exclusion, JobCursor, JobSpec, ScanPage};
+use super::{Exclusion, JobCursor, JobList, JobSpec, ScanPage};
 use crate::id::{MessageId, SagaId};
 use crate::message::{Cursor, Record, Template};
 use crate::port::{MessageStore, StoreError};
@@ -24,14 +24,15 @@ pub(super) async fn scan(
     limit: u32,
     deadline: Instant,
 ) -> Result<ScanPage, StoreError> {
-    if place.list == JobCursor::SAGAS.list {
+    if place.list == JobList::Sagas {
         return scan_sagas(store, sagas, spec, place.after, deadline).await;
     }
 
     let mut page = store.list(&spec.filter(None), place.after.map(Cursor), limit).await?;
     page.items.retain(|record| spec.matches(record));
 
-    let next = page.next.map_or(JobCursor::SAGAS, |cursor| JobCursor { after: Some(cursor.0), ..place });
+    let next =
+        page.next.map_or(JobList::Sagas.start(), |cursor| JobCursor { after: Some(cursor.0), ..place });
     let find_exclusion = |record: &Record| {
         Exclusion::find(spec, record, spec.started_at).or_else(|| Exclusion::from_erasure(record, sagas))
     };
@@ -71,7 +72,7 @@ async fn scan_sagas(
         records: Vec::new(),
         excluded: open.map(|saga| (saga.current.message, Exclusion::OpenSaga)).collect(),
         sagas: is_taken.into_iter().filter_map(|(id, is_taken)| is_taken.then_some(id)).collect(),
-        next: last.map(|last| JobCursor { after: Some(last), ..JobCursor::SAGAS }),
+        next: last.map(|last| JobCursor { list: JobList::Sagas, after: Some(last) }),
     })
 }
 

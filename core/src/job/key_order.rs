@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::{Action, JobCursor, JobSpec, ScanPage, scan};
+use super::{Action, JobCursor, JobList, JobSpec, ScanPage, scan};
 use crate::control::State;
 use crate::id::MessageId;
 use crate::message::{MAX_PAGE_BYTES, Record};
@@ -49,7 +49,7 @@ struct Span {
     max: SortKey,
 }
 
-/// Where the list [`JobCursor::KEYED`] comes from.
+/// Where the list [`JobList::Keyed`] comes from.
 #[derive(Clone, Copy)]
 pub struct KeyedList<'a> {
     /// The messages.
@@ -72,7 +72,7 @@ impl KeyedList<'_> {
         let positions =
             read_positions(self.store, self.spec.action, &page.records, (self.deadline)()).await?;
 
-        let next = page.next.filter(|next| next.list == JobCursor::KEYED.list);
+        let next = page.next.filter(|next| next.list == JobList::Keyed);
         Ok((positions.into_iter().zip(page.records).collect(), next))
     }
 
@@ -96,7 +96,7 @@ impl KeyedList<'_> {
     }
 }
 
-/// The list [`JobCursor::KEYED`] of one job, sorted.
+/// The list [`JobList::Keyed`] of one job, sorted.
 #[derive(Debug)]
 pub struct KeyOrder {
     /// By their lowest position.
@@ -110,7 +110,7 @@ impl KeyOrder {
     /// The store cannot be read.
     pub async fn read(list: KeyedList<'_>) -> Result<Self, StoreError> {
         let mut spans = Vec::new();
-        let mut next = Some(JobCursor::KEYED);
+        let mut next = Some(JobList::Keyed.start());
 
         while let Some(start) = next {
             let (part, rest) = list.read(start).await?;
@@ -158,8 +158,8 @@ impl KeyOrder {
         let last = page.records.keys().next_back().filter(|_| page.first_dropped.is_some());
         // A job that cancels goes on with its passes over all states.
         let next_list =
-            if list.spec.action == Action::Cancel { JobCursor::default() } else { JobCursor::UNKEYED };
-        let next = last.map_or(next_list, |last| JobCursor { after: Some(last.id()), ..JobCursor::KEYED });
+            if list.spec.action == Action::Cancel { JobCursor::default() } else { JobList::Unkeyed.start() };
+        let next = last.map_or(next_list, |last| JobCursor { list: JobList::Keyed, after: Some(last.id()) });
         Ok(ScanPage {
             records: page.records.into_values().collect(),
             next: Some(next),

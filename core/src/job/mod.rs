@@ -23,7 +23,7 @@ pub use exclusion::Exclusion;
 pub use key_order::{KeyOrder, KeyedList};
 pub use needed_history::HistoryRange;
 pub use outcome::{ItemOutcome, prior_outcome};
-pub use record::{DeferredTargets, Job, JobCounts, JobCursor, JobItem, JobProgress, Status};
+pub use record::{DeferredTargets, Job, JobCounts, JobCursor, JobItem, JobList, JobProgress, Status};
 pub use resend::resend_message;
 pub use scan::{ScanPage, scan};
 pub use spec::{Action, JobSpec, MAX_IDS, MAX_PER_SECOND, Selector};

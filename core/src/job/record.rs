@@ -86,29 +86,44 @@ impl JobItem {
     }
 }
 
+/// One of the lists that a job goes through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobList {
+    /// The messages in one state, by its position among the states that the job goes through.
+    Status(u8),
+    /// The dead letters that block their ordering keys. A job that keeps the order of keys begins with them:
+    /// the others may wait for a backlog that only these can drain.
+    DeadHeads,
+    /// The other messages with a key. The job reads them through a [`KeyOrder`](super::KeyOrder).
+    Keyed,
+    /// Those without a key.
+    Unkeyed,
+    /// The sagas that have ended, which an erasure goes through after the messages. Their ids take the place
+    /// of message ids, in a cursor and in a page.
+    Sagas,
+}
+
+impl Default for JobList {
+    fn default() -> Self {
+        Self::Status(0)
+    }
+}
+
+impl JobList {
+    /// The cursor of its first page.
+    #[must_use]
+    pub const fn start(self) -> JobCursor {
+        JobCursor { list: self, after: None }
+    }
+}
+
 /// Where the next page begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCursor {
-    /// The position of the state that it is at, among the states that the job goes through; or one of the lists below.
-    pub list: u8,
+    /// The list that the page is part of.
+    pub list: JobList,
     /// The page follows this id, or is the first of its list if `None`.
     pub after: Option<MessageId>,
-}
-
-/// The lists of a job that sends messages with ordering keys again.
-impl JobCursor {
-    /// The dead letters that block their keys. They go first: the others may wait for a backlog that only these can drain.
-    pub const DEAD_HEADS: Self = Self { list: 100, after: None };
-    /// The other messages with a key. The job reads them through a [`KeyOrder`](super::KeyOrder).
-    pub const KEYED: Self = Self { list: 101, after: None };
-    /// Those without a key.
-    pub const UNKEYED: Self = Self { list: 102, after: None };
-}
-
-impl JobCursor {
-    /// The sagas that have ended, which an erasure goes through after the messages. Their ids take the place of message ids, here
-    /// and in a page.
-    pub const SAGAS: Self = Self { list: 103, after: None };
 }
 
 /// The targets that a job has passed over because their backlogs were full, each with its own cursor, or `None` once it is done.

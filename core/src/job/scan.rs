@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{Action, Exclusion, JobCursor, JobSpec, backfill, erasure};
+use super::{Action, Exclusion, JobCursor, JobList, JobSpec, backfill, erasure};
 use crate::control::State;
 use crate::id::{MessageId, SagaId};
 use crate::message::{Cursor, Filter, ListOrder, Page, Record};
@@ -54,31 +54,33 @@ pub async fn scan(
     }
 
     let statuses = spec.statuses();
-    let list = JobCursor { after: None, ..place };
-    let (status, next_list) = match list {
-        JobCursor::DEAD_HEADS => (statuses.first(), Some(JobCursor::KEYED)),
-        JobCursor::KEYED => (statuses.first(), Some(JobCursor::UNKEYED)),
-        JobCursor::UNKEYED => (statuses.first(), None),
-        _ => {
-            let next = JobCursor { list: place.list.saturating_add(1), after: None };
-            (statuses.get(usize::from(place.list)), (usize::from(next.list) < statuses.len()).then_some(next))
+    let (status, next_list) = match place.list {
+        JobList::Status(position) => {
+            let next = position.saturating_add(1);
+            let is_last = usize::from(next) >= statuses.len();
+            (statuses.get(usize::from(position)), (!is_last).then_some(JobList::Status(next)))
         }
+        JobList::DeadHeads => (statuses.first(), Some(JobList::Keyed)),
+        JobList::Keyed => (statuses.first(), Some(JobList::Unkeyed)),
+        JobList::Unkeyed => (statuses.first(), None),
+        JobList::Sagas => (None, None),
     };
     let Some(&status) = status else { return Ok(ScanPage::default()) };
 
     let mut page = if spec.selector.ids.is_empty() {
-        let order = if list == JobCursor::UNKEYED { ListOrder::OldestFirst } else { ListOrder::NewestFirst };
+        let order =
+            if place.list == JobList::Unkeyed { ListOrder::OldestFirst } else { ListOrder::NewestFirst };
         let filter = Filter { order, ..spec.filter(Some(status)) };
         store.list(&filter, place.after.map(Cursor), limit).await?
     } else {
         read_ids(store, spec, place.after, limit, deadline).await?
     };
 
-    let is_in_list = |record: &Record| match list {
-        JobCursor::DEAD_HEADS => record.is_dead_head(),
-        JobCursor::KEYED => record.message.ordering_key.is_some() && !record.is_dead_head(),
-        JobCursor::UNKEYED => record.message.ordering_key.is_none(),
-        _ => true,
+    let is_in_list = |record: &Record| match place.list {
+        JobList::DeadHeads => record.is_dead_head(),
+        JobList::Keyed => record.message.ordering_key.is_some() && !record.is_dead_head(),
+        JobList::Unkeyed => record.message.ordering_key.is_none(),
+        JobList::Status(_) | JobList::Sagas => true,
     };
     let records = &mut page.items;
     records.retain(|record| record.status == status && is_in_list(record));
@@ -91,7 +93,10 @@ pub async fn scan(
         records.retain(|record| backfill::is_lacking(record, subscriber, state));
     }
 
-    let next = page.next.map(|cursor| JobCursor { after: Some(cursor.0), ..place }).or(next_list);
+    let next = page
+        .next
+        .map(|cursor| JobCursor { after: Some(cursor.0), ..place })
+        .or(next_list.map(JobList::start));
     Ok(ScanPage::new(page, |record| Exclusion::find(spec, record, spec.started_at), next))
 }
 

@@ -10,7 +10,8 @@ use crate::codec::{CodecError, Envelope, Kind, decode_body};
 use crate::control::JobCommand;
 use crate::id::{MessageId, ServiceName};
 use crate::job::{
-    Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobProgress, JobSpec, Selector,
+    Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobList, JobProgress, JobSpec,
+    Selector,
 };
 use crate::time::Timestamp;
 
@@ -60,7 +61,35 @@ struct JobSpecV1 {
 
 frozen!(struct JobCountsV1 of JobCounts { done: u64, skipped: u64, failed: u64 });
 frozen!(struct ItemV1 of JobItem { id: MessageId, at: Timestamp });
-frozen!(struct JobCursorV1 of JobCursor { list: u8, after: Option<MessageId> });
+frozen!(struct JobCursorV1 of JobCursor { list: JobListV1, after: Option<MessageId> });
+
+/// One byte: the position of a state, or the number of another list.
+#[derive(Serialize, Deserialize)]
+struct JobListV1(u8);
+
+impl From<JobList> for JobListV1 {
+    fn from(list: JobList) -> Self {
+        Self(match list {
+            JobList::Status(position) => position,
+            JobList::DeadHeads => 100,
+            JobList::Keyed => 101,
+            JobList::Unkeyed => 102,
+            JobList::Sagas => 103,
+        })
+    }
+}
+
+impl From<JobListV1> for JobList {
+    fn from(list: JobListV1) -> Self {
+        match list.0 {
+            100 => Self::DeadHeads,
+            101 => Self::Keyed,
+            102 => Self::Unkeyed,
+            103 => Self::Sagas,
+            position => Self::Status(position),
+        }
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct JobV1 {
@@ -392,5 +421,30 @@ pub(super) fn size_hint(command: &JobCommand) -> usize {
             512 + (progress.unfinished.len() + progress.next.len()) * ITEM_BYTES + deferred
         }
         JobCommand::Stop { .. } => 512,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bincode::config::standard;
+    use bincode::serde::{decode_from_slice, encode_to_vec};
+
+    use super::*;
+
+    #[test]
+    fn each_list_of_a_cursor_is_stored_as_its_released_number() {
+        for (list, number) in [
+            (JobList::Status(2), 2),
+            (JobList::DeadHeads, 100),
+            (JobList::Keyed, 101),
+            (JobList::Unkeyed, 102),
+            (JobList::Sagas, 103),
+        ] {
+            let bytes = encode_to_vec(JobCursorV1::from(list.start()), standard()).unwrap();
+            let (read, _): (JobCursorV1, _) = decode_from_slice(&bytes, standard()).unwrap();
+
+            assert_eq!(bytes, [number, 0]);
+            assert_eq!(JobCursor::from(read), list.start());
+        }
     }
 }

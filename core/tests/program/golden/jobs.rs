@@ -5,7 +5,8 @@ use std::sync::Arc;
 use hub_core::control::{Command, Formats, JobCommand, Machine, Refusal, Reply};
 use hub_core::id::MessageId;
 use hub_core::job::{
-    Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobProgress, JobSpec, Selector,
+    Action, DeferredTargets, Job, JobCounts, JobCursor, JobId, JobItem, JobList, JobProgress, JobSpec,
+    Selector,
 };
 use hub_core::message::Status;
 use hub_core::port::{Entry, MemoryMachine as _};
@@ -45,7 +46,7 @@ fn item(number: u128) -> JobItem {
 }
 
 fn cursor() -> JobCursor {
-    JobCursor { list: 1, after: Some(id(3)) }
+    JobCursor { list: JobList::Status(1), after: Some(id(3)) }
 }
 
 fn progress() -> JobProgress {

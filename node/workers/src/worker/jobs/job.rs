@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::control::{Command, JobCommand};
 use hub_core::id::{MessageId, RequestId};
-use hub_core::job::{Action, Job, JobCounts, JobCursor, JobId, JobProgress};
+use hub_core::job::{Action, Job, JobCounts, JobCursor, JobId, JobList, JobProgress};
 use hub_core::message::{Filter, Record, Status};
 use hub_core::port::{Consistency, StoreError, Submitted};
 use uuid::Uuid;
@@ -236,10 +236,10 @@ impl<'a> JobRunner<'a> {
 
         let keeps_order = has_keys && action.follows_key_order();
         let start = match (keeps_order, has_dead_heads) {
-            (false, _) if action == Action::Backfill => JobCursor::UNKEYED,
+            (false, _) if action == Action::Backfill => JobList::Unkeyed.start(),
             (false, _) => JobCursor::default(),
-            (true, false) => JobCursor::KEYED,
-            (true, true) => JobCursor::DEAD_HEADS,
+            (true, false) => JobList::Keyed.start(),
+            (true, true) => JobList::DeadHeads.start(),
         };
 
         let counts = JobCounts { skipped, ..JobCounts::default() };

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::job::{
-    Action, DeferredTargets, Job, JobCursor, JobItem, JobSpec, KeyOrder, KeyedList, ScanPage,
+    Action, DeferredTargets, Job, JobCursor, JobItem, JobList, JobSpec, KeyOrder, KeyedList, ScanPage,
 };
 use hub_core::message::{Message, Status};
 use hub_core::port::{BacklogSize, Consistency, StoreError};
@@ -237,7 +237,7 @@ impl<'a> PageReader<'a> {
         limit: u32,
     ) -> Result<ScanPage, StoreError> {
         let ports = self.ports;
-        if cursor.list != JobCursor::KEYED.list {
+        if cursor.list != JobList::Keyed {
             return ports.scan(spec, cursor, limit).await;
         }
 
