@@ -102,34 +102,10 @@ pub enum TransportError {
 }
 
 impl TransportError {
-    const ALL: [Self; 15] = [
-        Self::NameNotFound,
-        Self::Connect,
-        Self::ConnectTimeout,
-        Self::Tls,
-        Self::Certificate(CertificateFault::UnknownIssuer),
-        Self::Certificate(CertificateFault::NameMismatch),
-        Self::Certificate(CertificateFault::Expired),
-        Self::Certificate(CertificateFault::NotYetValid),
-        Self::Certificate(CertificateFault::Invalid),
-        Self::Broken,
-        Self::Timeout,
-        Self::Blocked,
-        Self::Local,
-        Self::ProxyUnreachable,
-        Self::ProxyRefused,
-    ];
-
     /// Whether it says nothing about the target.
     #[must_use]
     pub const fn is_hub_fault(self) -> bool {
         matches!(self, Self::Blocked | Self::Local | Self::ProxyUnreachable | Self::ProxyRefused)
-    }
-
-    /// The error that has this [description](Self::describe).
-    #[must_use]
-    pub fn from_description(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|error| error.describe() == text)
     }
 
     /// A name from a fixed set, for labels and rows.

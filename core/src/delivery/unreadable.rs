@@ -95,7 +95,8 @@ impl Unreadable {
         [Self::Type, Self::Content].into_iter().find(|part| part.error_class() == class)
     }
 
-    /// The part that has this [description](Self::describe).
+    /// The part that has this [description](Self::describe). Only for a claim, which has the text of the last
+    /// error but not its attempt: to read that would cost a query for every retry. Elsewhere use [`Self::of`].
     #[must_use]
     pub fn from_description(text: &str) -> Option<Self> {
         [Self::Type, Self::Content].into_iter().find(|part| part.describe() == text)

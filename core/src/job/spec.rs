@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::record::FORGOTTEN_REASON;
 use crate::breaker::is_valid_comment;
 use crate::control::Formats;
-use crate::delivery::{LEASE_EXPIRED_ERROR, TransportError, status_error_message};
+use crate::delivery::status_error_message;
 use crate::error::FieldError;
 use crate::id::{MessageId, ServiceName};
 use crate::message::{Filter, MAX_LABEL_CHARS, Message, Record, Status, check_tenant};
@@ -276,18 +276,19 @@ impl JobSpec {
     /// Whether the job needs the last attempt of a message to tell if it takes it.
     pub(super) const fn needs_last_attempt(&self) -> bool {
         let Selector { error_contains, target_reason, subscriber, .. } = &self.selector;
-        let asks_for_reason = error_contains.is_some() || target_reason.is_some();
-
-        subscriber.is_some() || (asks_for_reason && self.action.is_for_dead_letters())
+        error_contains.is_some() || target_reason.is_some() || subscriber.is_some()
     }
 
-    /// Whether the job is for this message. Only the store can check its correlation id. The target's reason needs its last attempt.
+    /// Whether the job is for this message. Only the store can check its correlation id. The class of the
+    /// error and the target's reason are those of the record's last attempt.
     #[must_use]
     pub fn matches(&self, record: &Record) -> bool {
         let selector = &self.selector;
         let message = &record.message;
         let at = Self::time_of(self.action, record);
         let error = record.error_message.as_deref().unwrap_or_default();
+        let error_class =
+            record.attempts.last().and_then(|last| last.error_class.as_deref()).unwrap_or_default();
         let target_reason =
             record.target_reason().filter(|_| record.status == Status::DeadLetter).unwrap_or_default();
         let topic = message.publication().filter(|_| selector.with_copies).map(|(topic, _)| topic);
@@ -298,7 +299,7 @@ impl JobSpec {
             && selector.tenant.as_deref().is_none_or(|tenant| message.tenant() == Some(tenant))
             && selector.reason.as_ref().is_none_or(|reason| record.dead_reason.as_ref() == Some(reason))
             && selector.error_contains.as_ref().is_none_or(|part| {
-                [error, error_class(error), &target_reason].iter().any(|text| contains(text, part))
+                [error, error_class, &target_reason].iter().any(|text| contains(text, part))
             })
             && selector.error.as_deref().is_none_or(|exact| exact == error)
             && selector.target_reason.as_deref().is_none_or(|exact| exact == target_reason)
@@ -373,15 +374,6 @@ impl Selector {
     }
 }
 
-/// The `error_class` of the attempt that left this error message; empty if it had none.
-fn error_class(error: &str) -> &'static str {
-    match TransportError::from_description(error) {
-        Some(error) => error.as_str(),
-        None if error == LEASE_EXPIRED_ERROR => "lease_expired",
-        None => "",
-    }
-}
-
 fn contains(text: &str, part: &str) -> bool {
     text.to_lowercase().contains(&part.to_lowercase())
 }
@@ -390,7 +382,23 @@ fn contains(text: &str, part: &str) -> bool {
 mod tests {
     use super::super::record::tests::{dead, order};
     use super::*;
-    use crate::delivery::DeadReason;
+    use crate::delivery::{AttemptOutcome, DeadReason};
+    use crate::id::NodeId;
+    use crate::message::Attempt;
+
+    fn failed_attempt(class: &str) -> Attempt {
+        Attempt {
+            number: 1,
+            node: NodeId(1),
+            instance: None,
+            started_at: Timestamp::EPOCH,
+            duration_ms: 1,
+            outcome: AttemptOutcome::NoAnswer,
+            http_status: None,
+            error_class: Some(class.into()),
+            response: None,
+        }
+    }
 
     #[test]
     fn every_condition_must_hold() {
@@ -423,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn what_dies_after_the_order_is_not_part_of_it() {
+    fn a_job_leaves_out_letters_that_die_after_its_start() {
         let spec = order(Action::Replay);
         let just = spec.started_at.as_millis();
         assert!(spec.matches(&dead(1, just)));
@@ -431,17 +439,33 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_found_by_its_class() {
+    fn an_error_is_found_by_the_class_of_the_last_attempt_whatever_its_text() {
         let mut spec = order(Action::Replay);
         spec.selector.error_contains = Some("Timeout".into());
-        let errors = [TransportError::Timeout, TransportError::ConnectTimeout, TransportError::Connect];
-        let letters =
-            errors.map(|error| Record { error_message: Some(error.describe().into()), ..dead(1, 5_000) });
-        assert_eq!(letters.map(|letter| spec.matches(&letter)), [true, true, false]);
+        let takes = |classes: &[&str]| {
+            let attempts = classes.iter().map(|class| failed_attempt(class)).collect();
+            spec.matches(&Record { attempts, ..dead(1, 5_000) })
+        };
+
+        assert!(takes(&["timeout"]));
+        assert!(takes(&["connect", "connect_timeout"]));
+        assert!(!takes(&["timeout", "connect"]));
+        assert!(!takes(&[]));
     }
 
     #[test]
-    fn orders_out_of_range_are_refused() {
+    fn a_job_that_looks_for_an_error_reads_the_last_attempts() {
+        for action in [Action::Replay, Action::Discard, Action::Cancel, Action::Resend] {
+            let mut spec = order(action);
+            assert!(!spec.needs_last_attempt(), "{action:?}");
+
+            spec.selector.error_contains = Some("timeout".into());
+            assert!(spec.needs_last_attempt(), "{action:?}");
+        }
+    }
+
+    #[test]
+    fn a_spec_out_of_range_is_refused_with_its_field() {
         let wrong = |action, change: fn(&mut JobSpec)| {
             let mut spec = order(action);
             change(&mut spec);
