@@ -1,4 +1,4 @@
-//! The service that `cli/devtools/figures` gives to both the hub and Restate: `receiver ADDRESS HANDLER_MS`.
+//! The service that `docs/figures` gives to both the hub and Restate: `receiver ADDRESS HANDLER_MS`.
 //!
 //! It takes that long for each of any number of messages, and counts them. `GET /count` returns the count.
 

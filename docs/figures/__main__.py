@@ -1,4 +1,4 @@
-"""Runs the sections in turn: `python -m cli.devtools.figures --help`."""
+"""Runs the sections in turn: `python -m docs.figures --help`."""
 
 import logging
 import resource

@@ -1,4 +1,4 @@
-"""Starts the service that counts deliveries: ../examples/receiver.rs."""
+"""Starts the service that counts deliveries: cli/devtools/examples/receiver.rs."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

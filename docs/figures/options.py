@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .processes import run
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 
 
 @dataclass(frozen=True)
