@@ -1,8 +1,12 @@
 //! How commands and log entries are encoded: in versioned envelopes, like everything that is kept in the log or in a snapshot, or
 //! sent between nodes.
 //!
-//! One envelope: `magic u16 | envelope version u8 | kind u16 | kind version u16 | flags u8 | request id 16 B | length u32 |
-//! CRC32C u32 | body`, big-endian. The checksum covers the header before it and the body.
+//! One envelope, big-endian. The checksum covers the header before it and the body.
+//!
+//! ```text
+//! magic u16 | envelope version u8 | kind u16 | kind version u16 | flags u8 | request id 16 B |
+//! length u32 | CRC32C u32 | body
+//! ```
 //!
 //! A log entry's payload: an envelope with the leader's time, then the envelopes of the commands that share the entry.
 

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_told_and_those_like_it_are_counted() {
+    fn the_first_event_is_logged_and_its_repeats_are_counted() {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);

@@ -134,7 +134,7 @@ mod tests {
     const CONTEXT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn parents() {
+    fn a_valid_traceparent_is_parsed_and_a_malformed_one_is_ignored() {
         let context = TraceContext::from_headers(CONTEXT, None).unwrap();
         assert_eq!(context.trace_id(), "4bf92f3577b34da6a3ce929d0e0e4736");
         assert_eq!((context.span_id(), context.flags()), ("00f067aa0ba902b7", 1));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn states_travel_as_they_came_or_not_at_all() {
+    fn a_tracestate_is_passed_on_unchanged_or_dropped() {
         let entries = |count: usize| (0..count).map(|i| format!("k{i}=v")).collect::<Vec<_>>().join(",");
         let long = |length: usize| format!("a={},b={}", "x".repeat(250), "y".repeat(length - 255));
         for good in [
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_read_with_care() {
+    fn a_malformed_stored_trace_context_is_ignored() {
         assert_eq!(TraceContext::parse(CONTEXT), TraceContext::from_headers(CONTEXT, None));
         for bad in ["", "00", &CONTEXT[1..], &"ü".repeat(40)] {
             assert_eq!(TraceContext::parse(bad), None, "{bad}");

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_fault_says_what_it_was() {
+    fn the_first_recorded_fault_decides_the_error_code() {
         let full = || io::Error::from(io::ErrorKind::StorageFull);
         let fault = FirstFault::default();
         fault.record_machine(&StateMachineError::Io { during: "applying", source: Box::new(full()) });

@@ -58,7 +58,7 @@ pub struct Revocation {
     pub at: Timestamp,
     /// Who made it.
     pub by: Arc<str>,
-    /// Why.
+    /// The operator's reason for the revocation.
     pub reason: Option<Arc<str>>,
 }
 

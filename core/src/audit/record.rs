@@ -17,7 +17,7 @@ pub struct Record {
     /// Its id, which begins with its time, so that newer ids are greater. Writing a record again under the same id changes
     /// nothing.
     pub id: Uuid,
-    /// When.
+    /// When the action took place.
     pub at: Timestamp,
     /// Who: the subject of the token.
     pub actor: Arc<str>,
@@ -107,7 +107,7 @@ pub struct Filter {
     pub target: Option<Arc<str>>,
     /// At or after.
     pub after: Option<Timestamp>,
-    /// Before.
+    /// Only records from before this time.
     pub before: Option<Timestamp>,
 }
 

@@ -27,7 +27,7 @@ const MAX_CALLS_WHILE_SILENT: u16 = 10;
 /// lack of data does not make a target healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct UnhealthyVerdict {
-    /// Why.
+    /// The threshold that the target's calls have crossed.
     pub cause: Cause,
     /// When the failures began.
     pub since: Timestamp,

@@ -134,7 +134,7 @@ pub struct Record {
     /// Rises with each change except votes: a command with another epoch has no effect. A record begins at the log index of
     /// the entry that created it, so that no epoch is reused when a service name is.
     pub epoch: u64,
-    /// State.
+    /// Whether it is closed, open or half-open, with the data of that state.
     pub phase: Phase,
     /// What decides whether deliveries go out.
     pub mode: Mode,
@@ -187,7 +187,7 @@ impl Record {
     /// Transitions to keep.
     pub const MAX_TRANSITIONS: usize = 100;
 
-    /// The state.
+    /// Its phase, without the data.
     #[must_use]
     pub const fn state(&self) -> State {
         match self.phase {

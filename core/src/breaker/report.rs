@@ -14,7 +14,7 @@ use crate::time::Timestamp;
 pub enum BreakerVote<T> {
     /// The target is unhealthy.
     Unhealthy {
-        /// Why.
+        /// The threshold that the target's calls have crossed.
         cause: Cause,
         /// First failure of the streak; for rates the oldest bad call of the window.
         since: T,

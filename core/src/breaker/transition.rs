@@ -66,7 +66,7 @@ pub enum Initiator {
     },
     /// An operator.
     Operator {
-        /// Who.
+        /// The operator's name.
         actor: Arc<str>,
         /// Why, in the operator's words.
         reason: Option<Arc<str>>,
@@ -76,7 +76,7 @@ pub enum Initiator {
 /// One transition, as shown to users.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Transition {
-    /// When.
+    /// When the breaker changed.
     pub at: Timestamp,
     /// The record's epoch from then on.
     pub epoch: u64,
@@ -84,7 +84,7 @@ pub struct Transition {
     pub from: State,
     /// The new state.
     pub to: State,
-    /// Why.
+    /// What made the breaker change.
     pub reason: TransitionReason,
     /// By whom.
     pub initiator: Initiator,

@@ -4,7 +4,7 @@ use crate::control::RestoreHold;
 use crate::registry::{DeliveryMode, Service};
 use crate::time::Timestamp;
 
-/// The decision.
+/// Whether a service may be called now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Call it.

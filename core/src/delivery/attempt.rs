@@ -31,7 +31,7 @@ pub enum SettleOutcome {
     Delivered,
     /// Due again. `counted` is false for the hub's own faults: the retry count stays.
     RetryAt {
-        /// When.
+        /// When the next attempt is due.
         at: Timestamp,
         /// Whether the attempt counts.
         counted: bool,

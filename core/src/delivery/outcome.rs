@@ -285,7 +285,7 @@ pub enum Outcome {
     Delivered,
     /// Try again.
     RetryAt {
-        /// When.
+        /// When the next attempt is due.
         at: Timestamp,
         /// Whether the attempt counts.
         counted: bool,

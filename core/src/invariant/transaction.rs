@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_back_is_named() {
+    fn each_illegal_change_of_a_transaction_is_detected() {
         use Status as S;
         for before in S::ALL {
             for after in S::ALL {

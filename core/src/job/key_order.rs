@@ -52,7 +52,7 @@ struct Span {
 /// Where the list [`JobList::Keyed`] comes from.
 #[derive(Clone, Copy)]
 pub struct KeyedList<'a> {
-    /// The messages.
+    /// The message store.
     pub store: &'a dyn MessageStore,
     /// The control state.
     pub state: &'a State,

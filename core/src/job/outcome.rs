@@ -6,7 +6,7 @@ use crate::message::{Record, Status};
 /// How a message of a page ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ItemOutcome {
-    /// Done.
+    /// The job's action was applied to the message.
     Done,
     /// The message had changed, or expired.
     Skipped,

@@ -45,7 +45,7 @@ impl Status {
 /// How its messages ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCounts {
-    /// Done.
+    /// The job's action was applied to them.
     pub done: u64,
     /// Not done, because the message had changed or expired.
     pub skipped: u64,
@@ -130,7 +130,7 @@ pub struct JobCursor {
 /// The job's common cursor skips the messages of all of them.
 pub type DeferredTargets = BTreeMap<ServiceName, Option<JobCursor>>;
 
-/// A job.
+/// A bulk job and its progress, as the control state holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Its number: later jobs have higher ones.

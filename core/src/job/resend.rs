@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn it_names_its_origin_and_has_the_same_key_each_time() {
+    fn a_resent_message_names_its_original_and_has_a_stable_idempotency_key() {
         let job = Job::new(JobId(3), order(Action::Resend));
         let mut old = dead(7, 5_000);
         old.message.metadata = Some(r#"{"correlation_id": "c", "x": 1.0}"#.into());

@@ -148,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_founds_a_cluster_if_nobody_misses_it() {
+    fn a_lone_node_founds_a_cluster_if_no_invitation_arrives() {
         assert_eq!(next_step(&alone()), BootstrapStep::InitCluster);
         let early = BootstrapState { elapsed: Duration::from_secs(1), ..alone() };
         assert!(matches!(next_step(&early), BootstrapStep::Wait(_)));
     }
 
     #[test]
-    fn a_node_that_is_missed_comes_back_whatever_it_was_told() {
+    fn an_invited_node_rejoins_its_cluster_instead_of_founding_one() {
         let peers = vec!["a:1".to_owned()];
         let invitation =
             |name: &str| Some(Invitation { name: name.to_owned(), node: NodeId(3), peers: peers.clone() });
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_founds_once_a_majority_waits_for_it() {
+    fn the_first_node_founds_the_cluster_once_a_majority_has_promised_to_wait() {
         use PeerState::{Fresh, Member, Unreachable};
         let others = |peers: &[&str]| peers.iter().map(|peer| (*peer).to_owned()).collect::<Vec<_>>();
         assert_eq!(

@@ -5,7 +5,7 @@ use crate::id::NodeId;
 /// What a node may still write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DiskHeadroom {
-    /// Everything.
+    /// There is room for all writes.
     #[default]
     Enough,
     /// Only what settles messages that were already accepted; no new messages.

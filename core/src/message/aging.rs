@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waited_long_enough_overtakes() {
+    fn a_message_that_has_waited_long_overtakes_higher_priorities() {
         let messages = vec![(9, 100), (4, 51), (4, 48), (0, 12), (0, 7), (9, 99)];
         let strict = [(9, 99), (9, 100), (4, 48), (4, 51), (0, 7), (0, 12)];
         assert_eq!(order(messages.clone(), Duration::ZERO), strict);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn in_one_go_the_first_of_each_priority_has_its_turn() {
+    fn a_batch_takes_the_oldest_message_of_each_aged_priority_first() {
         let first = [(0, 7), (4, 48), (9, 99)].map(|(level, minute)| (priority(level), at(minute)));
         let levels = |aging_interval| {
             let ranges = priority_ranges(&first, aging_interval, at(100));

@@ -241,7 +241,7 @@ pub struct PickOptions<'a> {
     /// Whether the service seems to fail as a whole, or the message has failed repeatedly. The instances with the fewest failures
     /// then go first, to see whether one works.
     pub prefer_fewest_failures: bool,
-    /// The time.
+    /// The time of the choice.
     pub now: Timestamp,
 }
 

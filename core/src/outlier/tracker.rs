@@ -67,7 +67,7 @@ impl CooldownCause {
 pub struct Cooldown {
     /// When it ends.
     pub until: Timestamp,
-    /// Why.
+    /// Why the instance gets no calls.
     pub cause: CooldownCause,
 }
 

@@ -51,7 +51,7 @@ pub enum Progress {
     Active,
     /// See [`Status::Stuck`].
     Stuck {
-        /// Why.
+        /// Why it cannot go on without an operator.
         reason: StuckReason,
     },
     /// See [`Status::Completed`].

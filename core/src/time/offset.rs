@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_round_is_believed() {
+    fn the_first_measurement_sets_the_offset_at_once() {
         let mut ahead = CalendarOffset::default();
         assert!(!ahead.is_measured());
         ahead.observe(at(DAY), at(0));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn other_moments_have_dates_too() {
+    fn any_cluster_time_converts_to_a_date_with_the_current_offset() {
         let now = Moment { time: at(DAY + 500), date: at(500) };
         assert_eq!(now.date_of(at(DAY + 60_500)), at(60_500));
         assert_eq!(now.date_of(at(DAY)), at(0));

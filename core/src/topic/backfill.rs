@@ -21,7 +21,7 @@ pub struct BackfillRequest {
     pub per_second: u32,
     /// The caller.
     pub by: Arc<str>,
-    /// Why.
+    /// The caller's reason for the backfill.
     pub reason: Option<Arc<str>>,
     /// When, by the clock of the message store.
     pub at: Timestamp,

@@ -8,7 +8,7 @@ use crate::id::{BranchId, ServiceName};
 
 /// Shortest time that one call of a participant may be given, in milliseconds.
 pub const MIN_CALL_TIMEOUT_MS: u32 = 100;
-/// Longest.
+/// The longest timeout of a call to a participant.
 pub const MAX_CALL_TIMEOUT_MS: u32 = 60_000;
 
 /// Longest text of a participant or an operator that a record keeps, in bytes.
@@ -90,7 +90,7 @@ pub enum BranchEnd {
     },
     /// An operator settled it by hand.
     Resolved {
-        /// Who.
+        /// The operator who resolved it.
         by: Arc<str>,
         /// A note about how it was settled.
         note: Arc<str>,

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_a_key_stays_what_it_was_and_is_no_transactions() {
+    fn the_id_derived_from_a_key_is_stable_and_does_not_pass_as_an_issued_one() {
         let id = TransactionId::from_key("shop", "order-7");
         // Computed separately: the start of the SHA-256 of both texts, each after its length.
         assert_eq!(id.to_string(), "7d652f3a-9467-51c8-9151-71de1e811c31");

@@ -156,11 +156,11 @@ impl Reason {
 /// The one decision on a transaction. It never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Decision {
-    /// What.
+    /// Whether the transaction commits or rolls back.
     pub outcome: Outcome,
-    /// Why.
+    /// What led to the outcome.
     pub reason: Reason,
-    /// When.
+    /// When it was decided.
     pub at: Timestamp,
     /// In which log entry.
     pub index: u64,
@@ -188,7 +188,7 @@ pub enum Phase {
     },
     /// There is a decision.
     Decided {
-        /// Which.
+        /// The outcome and its reason.
         decision: Decision,
         /// Its messages were released, or dropped.
         settled: bool,

@@ -250,7 +250,7 @@ async fn a_refused_connection_means_that_nothing_left() {
 }
 
 #[tokio::test]
-async fn what_had_not_left_when_somebody_asked_never_does() {
+async fn a_request_that_was_reported_as_unsent_is_never_sent() {
     let receiver = Receiver::start(Behavior::Respond(ok(b""))).await;
     let client = client();
     let call = call(receiver.uri(), LONG_TIMEOUT);

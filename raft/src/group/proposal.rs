@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_who_gives_up_knows_what_is_certain() {
+    fn cancelling_a_proposal_succeeds_only_if_it_is_certainly_unsent() {
         let write_state = WriteState::default();
         assert!(write_state.cancel(), "never sent");
         assert!(!write_state.mark_sent(), "and never will be");

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_up_is_not_written() {
+    fn a_cancelled_proposal_is_not_written() {
         let mut queue = ProposalQueue::new();
         let given_up = Arc::<WriteState>::default();
         let wanted = Arc::default();

@@ -54,7 +54,7 @@ pub enum OpenError {
     Damaged {
         /// The damaged part: the log, a snapshot or the state.
         what: &'static str,
-        /// Where.
+        /// The damaged file or folder.
         path: PathBuf,
         /// What was found.
         detail: String,
@@ -64,7 +64,7 @@ pub enum OpenError {
     Io {
         /// The folder or file.
         path: PathBuf,
-        /// Why.
+        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -73,7 +73,7 @@ pub enum OpenError {
     Start {
         /// The group's name.
         group: String,
-        /// Why.
+        /// Why it could not start.
         reason: String,
         /// The error code from the catalogue.
         code: Code,

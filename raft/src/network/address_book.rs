@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_says_holds_until_the_state_changes() {
+    fn an_announced_address_is_used_until_the_replicated_one_changes() {
         let book = AddressBook::default();
         let node = NodeId(3);
         let at = |address: &str| assert_eq!(book.address(node).as_deref(), Some(address));

@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_request_hears_that_there_is_none() {
+    async fn the_stream_of_requests_ends_when_its_append_is_dropped() {
         let (mut requests, appending) = silent(&watch::Sender::new(0));
         let (last, ()) = tokio::join!(requests.next(), async { drop(appending) });
         assert!(last.is_none());

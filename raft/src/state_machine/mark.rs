@@ -51,7 +51,7 @@ mod tests {
     use crate::type_config::log_id;
 
     #[test]
-    fn others_are_forgotten_and_the_place_in_the_log_is_kept() {
+    fn reducing_a_mark_to_one_member_keeps_its_log_position() {
         let nodes =
             BTreeMap::from([1, 2, 3].map(|node| (node, NodeAddr { addr: format!("10.0.0.{node}:8300") })));
         let all = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();

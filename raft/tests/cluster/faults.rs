@@ -291,7 +291,7 @@ async fn a_leader_that_comes_back_to_a_lost_majority_is_told_so_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_kept_out() {
+async fn a_node_with_another_key_or_cluster_cannot_join() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::bootstrap(NodeConfig::new(dir.path().join("a"))).await;
     let address = node.address();

@@ -72,7 +72,7 @@ fn count(registry: &Registry, result: &str) -> u64 {
 }
 
 #[test]
-fn without_a_collector_nothing_counts() {
+fn invalid_trace_settings_are_ignored_without_a_collector() {
     let settings = Settings { protocol: Some("smoke signals"), sampler: Some("?"), ..Settings::default() };
     assert!(settings.validate().unwrap().is_none());
 }

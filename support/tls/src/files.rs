@@ -23,7 +23,7 @@ pub struct FileError {
     pub setting: &'static str,
     /// The file.
     pub path: PathBuf,
-    /// Why.
+    /// What is wrong with the file.
     pub cause: Cause,
 }
 

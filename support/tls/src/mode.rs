@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_byte_tells_them_apart() {
+    fn the_first_byte_distinguishes_tls_from_plain_text() {
         assert_eq!(WireProtocol::sniff(0x16), WireProtocol::Tls);
         for plain in [b"MHP\x01".as_slice(), b"GET / HTTP/1.1", b"PRI * HTTP/2.0"] {
             assert_eq!(WireProtocol::sniff(plain[0]), WireProtocol::Plain);

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named() {
+    fn an_unusable_pem_file_is_refused_with_its_cause() {
         let (certificate, key) = pair();
         assert!(matches!(certificates(key.as_bytes()), Err(PemError::NoCertificate)));
         assert!(matches!(private_key(certificate.as_bytes()), Err(PemError::NoKey)));

@@ -55,7 +55,7 @@ impl TempDataDir {
         synced.map_err(|source| Error::Folder { path: self.path().to_owned(), source })
     }
 
-    /// The folder.
+    /// Where the benchmark's nodes keep their data.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.folder.path()

@@ -28,7 +28,7 @@ pub enum Error {
         path.display()
     )]
     InMemoryFileSystem {
-        /// The folder.
+        /// The folder that was chosen for the nodes' data.
         path: PathBuf,
         /// The file system.
         kind: String,
@@ -36,9 +36,9 @@ pub enum Error {
     /// The folder cannot be used.
     #[error("{}", path.display())]
     Folder {
-        /// The folder.
+        /// The folder that was chosen for the nodes' data.
         path: PathBuf,
-        /// Why.
+        /// The error of the operating system.
         #[source]
         source: std::io::Error,
     },

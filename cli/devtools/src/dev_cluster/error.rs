@@ -67,13 +67,13 @@ pub enum Error {
         path.display()
     )]
     PortsChanged {
-        /// The folder.
+        /// The data folder of the cluster.
         path: PathBuf,
     },
     /// The folder belongs to a larger cluster.
     #[error("{}: the folder holds {found} nodes: start with --nodes {found}, or use another folder", path.display())]
     Nodes {
-        /// The folder.
+        /// The data folder of the cluster.
         path: PathBuf,
         /// How many nodes it holds.
         found: usize,

@@ -103,7 +103,7 @@ fn snapshot() -> Vec<u8> {
 }
 
 #[test]
-fn snapshots_with_wishes_are_read() {
+fn snapshots_with_service_options_are_read() {
     let machine = Machine::decode(golden("snapshot_wishes", snapshot)).unwrap();
     let found = machine.state().services.get(&name()).unwrap();
     let wishing = with_all_options();

@@ -32,7 +32,7 @@ fn depth(value: &Value) -> usize {
 
 proptest! {
     #[test]
-    fn finds_what_is_there(value in value(), pretty: bool) {
+    fn the_scan_finds_the_same_depth_and_members_as_serde_json(value in value(), pretty: bool) {
         let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) }.unwrap();
         let shape = scan(&text, 128).unwrap();
         prop_assert_eq!(shape.depth, depth(&value));
@@ -74,7 +74,7 @@ fn hostile_depth_costs_nothing() {
 }
 
 #[test]
-fn says_where() {
+fn malformed_json_is_reported_with_its_line_and_column() {
     let text = "{\n  \"a\": x\n}";
     let Err(JsonError::Malformed { at }) = scan(text, 9) else { panic!("not refused") };
     assert_eq!(line_and_column(text, at), (2, 8));

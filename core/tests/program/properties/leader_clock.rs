@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn a_minority_cannot_move_it(lie in any::<i32>(), honest in prop::collection::vec(0_i64..50, 3..4)) {
+    fn one_wrong_clock_cannot_move_the_leaders_time(lie in any::<i32>(), honest in prop::collection::vec(0_i64..50, 3..4)) {
         let mut walls: Vec<i64> = honest.iter().map(|off| T + off).collect();
         walls.push(T + i64::from(lie));
         let clock = LeaderClock::start(&samples(&walls), Timestamp::EPOCH, up(0));
@@ -99,7 +99,7 @@ fn the_check_catches_a_clock_that_jumps() {
 }
 
 #[test]
-fn who_is_far_off_is_named_and_not_counted() {
+fn a_skewed_clock_is_reported_and_left_out_of_the_median() {
     let walls = samples(&[T, T + 4_000, T + 3_600_000]);
     let mut clock = LeaderClock::start(&walls, Timestamp::EPOCH, up(0));
     // The median of all is `T + 4_000`. Without the third node, it is the lower of the two remaining times.

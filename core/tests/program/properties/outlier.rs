@@ -396,7 +396,7 @@ fn shares(
 }
 
 #[test]
-fn failing_fast_earns_nothing() {
+fn an_instance_that_fails_fast_gets_no_more_calls_for_being_idle() {
     let service = service();
     let mut real = OutlierDetector::default();
     let busy = [0, 9, 9, 9];
@@ -468,7 +468,7 @@ fn the_only_instance_rests_until_it_listens_elsewhere() {
 }
 
 #[test]
-fn one_that_answers_nothing_is_left_out_at_once_where_there_are_others() {
+fn an_unresponsive_instance_is_ejected_unless_it_is_the_only_one() {
     let mut service = service();
     let mut real = OutlierDetector::default();
     let instance = service.instances[&id(0)].clone();

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_of_somebody_else_is_no_full_disk() {
+    fn a_permission_error_has_another_code_than_a_full_disk() {
         let coded = |kind: io::ErrorKind| Code::of_io(&kind.into());
         assert_eq!(coded(io::ErrorKind::PermissionDenied), code::NOT_WRITABLE);
         assert_eq!(coded(io::ErrorKind::ReadOnlyFilesystem), code::NOT_WRITABLE);

@@ -46,7 +46,7 @@ async fn a_used_connection_that_ends_without_an_answer_costs_no_attempt() {
 }
 
 #[tokio::test]
-async fn what_a_used_connection_took_along_may_have_arrived() {
+async fn a_request_lost_on_a_reused_connection_counts_as_possibly_received() {
     let (uri, _requests, _server) = closing_server(None).await;
     let client = client();
     assert!(client.call(call(uri.clone(), LONG_TIMEOUT)).await.is_ok());

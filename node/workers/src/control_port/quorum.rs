@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_what_is_left() {
+    fn a_voter_may_stop_only_if_a_live_majority_remains() {
         for (voters, live, safe) in [
             (&[1, 2, 3][..], &[1, 2, 3][..], true),
             (&[1, 2, 3], &[1, 2], false),

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fact_has_its_weight() {
+    fn each_fact_about_a_node_has_the_expected_effect_on_its_readiness() {
         let electing = || GroupFacts { leaderless_for: Some(Duration::ZERO), ..group() };
         let lost = || GroupFacts { quorum_lost: true, ..electing() };
         let restarted = |since| GroupFacts {

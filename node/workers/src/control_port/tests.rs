@@ -255,7 +255,7 @@ fn soon() -> Instant {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shows_nodes_with_role_and_life() {
+async fn the_status_shows_the_role_and_liveness_of_each_node() {
     let fixture = fixture(&[1, 2, 3], &[2]).await;
     let status = fixture.port.status();
     assert_eq!(status.nodes.iter().map(|node| node.live).collect::<Vec<_>>(), [true, true, false]);
@@ -337,7 +337,7 @@ async fn the_state_can_change_while_readiness_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transfers_where_it_can_be() {
+async fn leadership_is_transferred_only_to_a_known_node() {
     let fixture = fixture(&[1, 2, 3], &[2, 3]).await;
     let port = &fixture.port;
     assert_eq!(port.transfer(Group::Control, Some(NodeId(3)), soon()).await, Ok(NodeId(3)));
@@ -382,7 +382,7 @@ async fn without_a_group_of_messages_only_control_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_would_cost_the_leadership_for_good_is_refused() {
+async fn a_drain_or_transfer_is_refused_if_no_other_node_can_lead() {
     let lone = fixture(&[1], &[]).await;
     assert!(matches!(lone.port.drain(NodeId(1), soon()).await, Err(ClusterError::Unsafe(_))));
     let transfer = lone.port.transfer(Group::Control, None, soon()).await;

@@ -32,7 +32,7 @@ const MAX_LABELS: usize = 1_000;
 
 /// The ports of the gauges.
 pub struct Ports {
-    /// The messages.
+    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their ordering keys.
     pub queue: Arc<dyn ConsumerQueue>,
@@ -40,7 +40,7 @@ pub struct Ports {
     pub leadership: watch::Receiver<LeaderView>,
     /// The control state.
     pub registry: Registry,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Where metrics are registered.
     pub metrics: prometheus::Registry,

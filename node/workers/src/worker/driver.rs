@@ -49,7 +49,7 @@ pub struct Ports {
     pub registry: Registry,
     /// Proposes commands, and names the leader.
     pub control: Arc<dyn Replicator<Command, Reply>>,
-    /// The messages.
+    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their states.
     pub queue: Arc<dyn ConsumerQueue>,

@@ -30,7 +30,7 @@ async fn send(node: &Node, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nobody_waits_for_any_more_does_not_run_on() {
+async fn a_statement_stops_waiting_for_a_lock_after_its_callers_deadline() {
     let db = TestDatabase::migrated().await;
     let node = Node::start(&db.url, 1);
     let id = node.accept(node.message("target")).await.unwrap().id;

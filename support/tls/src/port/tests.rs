@@ -124,7 +124,7 @@ async fn one_that_speaks_no_tls_ends_the_connection_without_a_word() {
 }
 
 #[tokio::test]
-async fn new_files_are_used_and_unfit_ones_are_told_once() {
+async fn a_reload_uses_valid_files_and_reports_invalid_ones_once() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let other = Authority::new();

@@ -304,7 +304,7 @@ proptest! {
 
     /// One node's network is cut: the node stops by itself, the breaker stays closed, and the others carry the load.
     #[test]
-    fn one_bad_network_stays_its_own(setup in setup(), which in any::<prop::sample::Index>(), before in 1_i64..400) {
+    fn one_node_with_a_broken_network_does_not_open_the_breaker(setup in setup(), which in any::<prop::sample::Index>(), before in 1_i64..400) {
         let traffic = setup.nodes.iter().filter(|(period, ..)| period.is_some()).count();
         prop_assume!(traffic >= 2);
         let bad = which.index(setup.nodes.len());
@@ -336,7 +336,7 @@ proptest! {
 
     /// Two of five networks fail, one after the other: the three nodes that see successes outvote the two that do not.
     #[test]
-    fn two_bad_networks_of_five_stay_their_own(
+    fn two_of_five_nodes_with_broken_networks_do_not_open_the_breaker(
         nodes in prop::collection::vec((2_i64..20, 1_i64..25, -2_000_i64..2_000), 5),
         pause in 0_i64..600,
         (call, lag) in (1_i64..15, 1_i64..10),

@@ -59,7 +59,7 @@ proptest! {
 
     /// No call is lost when the window's length changes or the clock is set back.
     #[test]
-    fn changes_lose_nothing(calls in prop::collection::vec((0_i64..900, 10_u32..60), 1..40), back in 0_i64..100_000) {
+    fn a_resized_window_and_a_clock_set_back_lose_no_calls(calls in prop::collection::vec((0_i64..900, 10_u32..60), 1..40), back in 0_i64..100_000) {
         let mut window = Window::default();
         let mut now = 1_800_000_000_000;
         let call = CallSample { evidence: Evidence::Failure, took: Duration::ZERO, retry_after: None };

@@ -33,7 +33,7 @@ pub struct Ports {
     pub leadership: watch::Receiver<LeaderView>,
     /// Where the records are written.
     pub log: Arc<dyn AuditLog>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
 }
 

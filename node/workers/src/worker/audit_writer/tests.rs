@@ -131,7 +131,7 @@ async fn what_a_store_does_not_take_is_written_later() {
 }
 
 #[test]
-fn moves_of_the_cluster_and_what_was_seen_are_left_out() {
+fn an_empty_state_yields_no_audit_records() {
     let stage_less = State::default();
     assert_eq!(new_records(None, &stage_less), []);
     assert_eq!(new_records(Some(&stage_less), &stage_less), []);

@@ -30,7 +30,7 @@ pub struct Ports {
     pub registry: Registry,
     /// Where commands are proposed.
     pub control: Arc<dyn Replicator<Command, Reply>>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Request ids.
     pub ids: Arc<dyn IdSource>,

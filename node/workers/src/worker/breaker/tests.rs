@@ -176,7 +176,7 @@ fn a_service_that_is_gone_is_forgotten_once_nothing_is_under_way() {
 }
 
 #[test]
-fn a_lease_that_was_not_used_goes_back_once_every_node_can_read_that() {
+fn an_unused_probe_lease_is_given_back() {
     let service = service("idle", &["http://10.0.0.1"]);
     let clock = Arc::new(HubClock::paused());
     let now = clock.now();

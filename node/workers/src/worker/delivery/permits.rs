@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn another_rate_begins_anew_and_none_is_forgotten() {
+    fn cached_permits_are_dropped_when_the_rate_changes_or_is_removed() {
         let limiter = RateLimiter::default();
         let target = limited(50);
         limiter.acquire(&target, 5, at(0));

@@ -66,7 +66,7 @@ pub struct Ports {
     pub leases: leases::Handle,
     /// Calls the instances.
     pub outbound: Outbound,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Random numbers.
     pub ids: Arc<dyn IdSource>,

@@ -48,7 +48,7 @@ mod tests {
     use crate::worker::delivery::tests::service;
 
     #[test]
-    fn few_healthy_instances_are_told_of_while_it_lasts() {
+    fn protected_mode_is_reported_while_too_few_instances_are_healthy() {
         let registry = prometheus::Registry::new();
         let mut protection = Protection::register(&registry).unwrap();
         let urls = ["http://10.0.0.1", "http://10.0.0.2", "http://10.0.0.3", "http://10.0.0.4"];

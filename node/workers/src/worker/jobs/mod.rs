@@ -45,7 +45,7 @@ pub struct Ports {
     pub leadership: watch::Receiver<LeaderView>,
     /// Proposes commands.
     pub control: Arc<dyn Replicator<Command, Reply>>,
-    /// The messages.
+    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// Their part that backfills use.
     pub backfills: Arc<dyn BackfillStore>,
@@ -55,7 +55,7 @@ pub struct Ports {
     pub backlog: Reloadable<BacklogLimits>,
     /// How long a message that is sent again may stay open.
     pub max_age: Reloadable<Duration>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Ids of messages that are sent again.
     pub ids: Arc<dyn IdSource>,

@@ -39,7 +39,7 @@ pub struct Ports {
     pub control: Arc<dyn Replicator<Command, Reply>>,
     /// Passes heartbeats on to the leader.
     pub neighbours: Arc<dyn HealthPeers>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Request ids.
     pub ids: Arc<dyn IdSource>,

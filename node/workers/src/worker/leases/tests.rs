@@ -71,7 +71,7 @@ const fn secs(seconds: u64) -> Duration {
 }
 
 #[test]
-fn who_is_not_heard_of_is_critical_until_it_is_heard_of_again() {
+fn an_instance_without_heartbeats_is_critical_until_its_next_one() {
     let mut state = state_with(service_with("combat", 2, ttl(10, None)));
     let quiet = key(&state, "i0");
     let loud = key(&state, "i1");
@@ -110,7 +110,7 @@ fn a_new_leader_restarts_all_leases_and_marks_no_instance_healthy() {
 }
 
 #[test]
-fn what_stays_critical_is_removed_unless_it_is_heard_of_or_the_leader_is_new() {
+fn a_critical_instance_is_removed_unless_it_sends_a_heartbeat_or_the_leader_is_new() {
     let mut state = state_with(service_with("combat", 5, ttl(10, Some(60))));
     let begin = some_moment();
     let [gone, back, operated] = ["i0", "i1", "i2"].map(|id| key(&state, id));
@@ -201,7 +201,7 @@ fn a_new_leader_counts_from_the_last_recovery() {
 }
 
 #[test]
-fn only_services_and_a_standstill_concern_leases() {
+fn only_changes_of_services_or_the_restore_hold_affect_leases() {
     let before = state_with(service_with("combat", 2, ttl(10, None)));
     let mut now = before.clone();
     (now.revision, now.clock) = (before.revision + 1, start());
@@ -327,7 +327,7 @@ impl Harness {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_ends_is_told_and_one_heartbeat_heals() {
+async fn an_expired_lease_makes_an_instance_critical_until_a_heartbeat_arrives() {
     let harness = Harness::start(ttl(1, None));
     harness.control.fails.store(true, Ordering::SeqCst);
     harness.until(|state| Harness::instance_is(state, Health::Critical)).await;
@@ -363,7 +363,7 @@ async fn a_leader_that_slept_through_an_election_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_stays_critical_goes_and_has_to_register_again() {
+async fn an_instance_that_stays_critical_is_removed_and_must_register_again() {
     let check = HealthCheck { unhealthy: 1, ..ttl(1, Some(1)) };
     let harness = Harness::start(check.clone());
     harness.control.register_instance("combat", ("i1", "http://10.0.0.2"), check);

@@ -41,7 +41,7 @@ pub struct Ports<S> {
     pub store_name: &'static str,
     /// How often to check that the rows still exist: [`VERIFY_INTERVAL`].
     pub verify_interval: Duration,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
 }
 

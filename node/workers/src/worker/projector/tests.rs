@@ -139,7 +139,7 @@ async fn a_new_leader_copies_all_and_then_what_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_lost_is_written_again() {
+async fn breakers_that_the_store_has_lost_are_written_again() {
     let mut harness = Harness::new(true);
     "1 at 5".clone_into(&mut harness.store.holds.lock());
     harness.set(5, "a", Some(5));
@@ -163,7 +163,7 @@ async fn what_was_lost_is_written_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_lost_is_found_while_changes_never_pause() {
+async fn a_loss_in_the_store_is_detected_under_constant_changes() {
     let mut harness = Harness::new(true);
     harness.set(5, "a", Some(5));
     harness.lead(true);
@@ -187,7 +187,7 @@ async fn what_was_lost_is_found_while_changes_never_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_went_while_it_failed_is_removed_later() {
+async fn a_breaker_deleted_during_a_store_outage_is_removed_from_the_store_afterwards() {
     let mut harness = Harness::new(false);
     harness.set(5, "a", Some(5));
     harness.lead(true);
@@ -204,7 +204,7 @@ async fn what_went_while_it_failed_is_removed_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_could_not_be_written_is_written_later() {
+async fn a_failed_write_to_the_store_is_retried() {
     let mut harness = Harness::new(false);
     harness.store.away.store(true, Ordering::SeqCst);
     harness.set(5, "a", Some(5));

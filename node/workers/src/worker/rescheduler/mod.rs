@@ -39,9 +39,9 @@ pub struct Ports {
     pub state: watch::Receiver<State>,
     /// The leader of the group.
     pub leadership: watch::Receiver<LeaderView>,
-    /// The messages.
+    /// The message store.
     pub store: Arc<dyn MessageStore>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
 }
 

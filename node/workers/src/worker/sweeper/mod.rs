@@ -77,7 +77,7 @@ impl Default for Options {
 
 /// The ports of the sweeper.
 pub struct Ports {
-    /// The messages.
+    /// The message store.
     pub store: Arc<dyn MessageStore>,
     /// The log of what operators did.
     pub audit: Arc<dyn AuditLog>,
@@ -89,7 +89,7 @@ pub struct Ports {
     pub has_pending_results: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The control state.
     pub registry: Registry,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Where metrics are registered.
     pub metrics: prometheus::Registry,

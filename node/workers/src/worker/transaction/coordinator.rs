@@ -40,7 +40,7 @@ pub struct Ports {
     pub outbound: Outbound,
     /// Their breakers.
     pub breakers: breaker::Handle,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Random numbers.
     pub ids: Arc<dyn IdSource>,

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_tries_with_backoff_until_it_goes_well() {
+    async fn calls_past_an_open_breaker_go_one_at_a_time_with_backoff_until_one_succeeds() {
         let limiter = CallLimiter::default();
         for delay_ms in [0, 50, 100, 200] {
             assert_eq!(probe_delay(*limiter.probe_lock.lock().await).as_millis(), delay_ms);

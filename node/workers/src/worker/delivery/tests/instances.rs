@@ -183,7 +183,7 @@ async fn one_that_comes_back_gets_its_share_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_one_that_asks_for_it_is_left_alone() {
+async fn retry_after_pauses_only_the_instance_that_sent_it() {
     let busy = Target::start(|_| Action::With(429, "retry-after", "30".to_owned())).await;
     let good = Target::start(|_| Action::Status(200)).await;
     let harness = start(&[&busy.url, &good.url]).await;

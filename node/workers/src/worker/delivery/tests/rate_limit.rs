@@ -29,7 +29,7 @@ async fn deliveries_keep_to_the_rate_of_their_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_rate_holds_nobody_up_and_goes_when_it_is_lifted() {
+async fn rate_limited_messages_block_no_other_service_and_go_once_the_limit_is_lifted() {
     let target = Target::start(|_| Action::Status(200)).await;
     let harness = Harness::start(Options::default()).await;
     harness.register(limited(&target.url, 1));

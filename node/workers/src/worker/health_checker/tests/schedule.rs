@@ -50,7 +50,7 @@ fn a_change_is_reported_once_after_the_threshold_and_a_second_opinion() {
 }
 
 #[test]
-fn what_turns_back_while_it_is_told_is_told_next() {
+fn a_recovery_during_the_report_of_a_failure_is_reported_next() {
     let (mut schedule, DueCheck { key, round, .. }, now) = with_running_check();
     let sees = |schedule: &mut Schedule, health| {
         assert!(schedule.record_result(&key, round, Some(health), now, |_| 0))

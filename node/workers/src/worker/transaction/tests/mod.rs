@@ -298,7 +298,7 @@ async fn a_prepared_transaction_waits_for_the_commit_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_ends_is_rolled_back_in_time() {
+async fn an_abandoned_transaction_is_rolled_back_after_its_timeout() {
     let bank = FakeParticipant::start().await;
     let harness = Harness::start(&[("one", &bank)]);
     let ended = harness.wait(harness.begin(&["one"], None, 1), WaitUntil::Ended).await;
