@@ -18,6 +18,7 @@ use tracing::warn;
 
 use crate::config::Config;
 use crate::error::CodedError;
+use crate::serving::ServingGate;
 use crate::settings::Settings;
 use crate::telemetry;
 use crate::tls::NodeTls;
@@ -39,6 +40,8 @@ pub(crate) struct NodeContext {
     pub stats: Recorder,
     /// The tasks.
     pub tasks: Tasks,
+    /// Starts the tasks that serve: all that call a service, or write messages or the control state for it.
+    pub serving: ServingGate,
     /// The id of the database that stores the messages; set once the database was reached.
     pub database_id: Arc<OnceLock<u128>>,
     /// Verifies tokens; set during the start, unless calls need none.
@@ -76,6 +79,7 @@ impl NodeContext {
             clock,
             ids,
             stats,
+            serving: ServingGate::new(tasks.clone()),
             tasks,
             database_id,
             verifier: None,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use hub_core::control::{Command, Machine, Reply, State};
+use hub_core::id::NodeId;
 use hub_core::port::{
     AuditLog, BackfillStore, BreakerProjection, Check, CheckStatus, ConsumerQueue, DeliveryQueue,
     MessageStore, Replicator, StoreStatus, TransactionProjection, TransactionStore,
@@ -25,6 +26,8 @@ pub(crate) type MessageGroup = Group<SqliteMachine>;
 
 /// The groups and the message store.
 pub(crate) struct Groups {
+    /// This node.
+    pub node: NodeId,
     /// Members, services and settings.
     pub control: ControlGroup,
     /// The control state as this node has applied it.
@@ -44,8 +47,9 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// The checks of the store, of the results of deliveries, of the certificates, and of the keys for tokens.
+    /// The checks of the formats, of the store, of the results of deliveries, of the certificates, and of the keys for tokens.
     pub(crate) fn checks(&self, context: &NodeContext) -> StoreChecks {
+        let (serving, state, node) = (context.serving.clone(), self.state.clone(), self.node);
         let store = Arc::clone(&self.messages.checks);
         let delivery = self.delivery.clone();
         let tls = context.tls.clone();
@@ -59,6 +63,7 @@ impl Groups {
             if control.is_stalled() || messages.as_ref().is_some_and(MessageGroup::is_stalled) {
                 checks.push(stall_check());
             }
+            checks.extend(serving.check(&state, node));
             checks.extend(delivery.results_check());
             checks.extend(distance.borrow().clone());
             checks.extend(tls.checks());
@@ -75,7 +80,7 @@ impl Groups {
 
     /// Leaves the groups and closes the logs.
     pub(crate) async fn shutdown(self) {
-        let Self { control, view, state, cluster, messages, delivery, breakers, distance: _ } = self;
+        let Self { node: _, control, view, state, cluster, messages, delivery, breakers, distance: _ } = self;
         drop((view, state, cluster, delivery, breakers));
         tokio::join!(control.shutdown(), messages.shutdown());
     }

@@ -25,6 +25,7 @@ pub mod recover;
 pub mod rejoin;
 mod reload;
 pub mod serve;
+mod serving;
 pub mod settings;
 mod split_brain;
 mod startup_server;

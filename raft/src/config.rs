@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hub_core::reloadable::Reloadable;
 use openraft::{Config, SnapshotPolicy};
+use tokio::sync::watch;
 
 use crate::log_store::LogOptions;
 
@@ -76,6 +77,9 @@ pub struct GroupOptions {
     pub max_pending_bytes: Reloadable<usize>,
     /// The state machine recognises repeated requests, so a proposal with an unknown outcome is retried until its deadline.
     pub retry_indeterminate: bool,
+    /// While this is false, the node refuses all proposals as a leader. It still votes, replicates, forwards
+    /// proposals and changes the membership.
+    pub may_write: watch::Receiver<bool>,
 }
 
 impl GroupOptions {
@@ -93,6 +97,7 @@ impl GroupOptions {
             max_pending: 32_768,
             max_pending_bytes: (128 << 20).into(),
             retry_indeterminate: true,
+            may_write: watch::channel(true).1,
         }
     }
 

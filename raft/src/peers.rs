@@ -32,6 +32,7 @@ pub struct Peers {
 /// A node's last answer, and when it arrived.
 struct PeerStatus {
     received_at: Instant,
+    version: String,
     applied: BTreeMap<String, u64>,
     logged: BTreeMap<String, u64>,
     /// The groups in which it leads or follows a leader that has a majority.
@@ -63,6 +64,12 @@ impl Peers {
     pub fn last_seen_ago(&self, node: NodeId) -> Option<Duration> {
         let now = self.transport.inner.clock.instant();
         self.statuses.lock().get(&node).map(|status| now.saturating_duration_since(status.received_at))
+    }
+
+    /// The version that a node runs, as last reported; `None` if it has not answered yet.
+    #[must_use]
+    pub fn version(&self, node: NodeId) -> Option<String> {
+        self.statuses.lock().get(&node).map(|status| status.version.clone())
     }
 
     /// Index of the last entry that a node has applied in each group, as last reported.
@@ -158,9 +165,10 @@ impl Peers {
         self.transport.inner.record_tls_mode(node, tls);
         let trouble_from_proto = |pb::Trouble { check, detail, failing }| Trouble { check, detail, failing };
         let troubles = reply.troubles.into_iter().map(trouble_from_proto).collect();
-        self.statuses
-            .lock()
-            .insert(node, PeerStatus { received_at, applied, logged, led_groups, tls, troubles });
+        self.statuses.lock().insert(
+            node,
+            PeerStatus { received_at, version: reply.version, applied, logged, led_groups, tls, troubles },
+        );
         votes
     }
 

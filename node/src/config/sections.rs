@@ -507,7 +507,7 @@ impl Messages {
         let default = if state.founded_with >= Some(Formats::V0_5) { DEFAULT_LIMIT } else { 0 };
         let count = self.scheduled_limit.unwrap_or(default);
         let bytes = if self.scheduled_bytes.0 == 0 { u64::MAX } else { self.scheduled_bytes.0 };
-        (count > 0 && state.formats >= Formats::V0_5).then_some(BacklogSize { count, bytes })
+        (count > 0).then_some(BacklogSize { count, bytes })
     }
 
     /// Which dead letters are kept.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::history::{GrowthForecast, HistoryLimit, Volume};
 use hub_core::port::{Check, CheckStatus, Clock as _, StoreStatus};
 use hub_core::reloadable::Reloadable;
@@ -87,8 +87,9 @@ impl StoreMonitor {
         let needs_limit = limit_bytes.is_none()
             && setting != Some(HistoryLimit::Unlimited)
             && HistoryLimit::Auto.resolve(&volumes).is_some_and(|auto| usage.bytes > auto);
-        self.check
-            .set((needs_limit && self.store.is_leader()).then(|| self.missing_limit_check(usage.bytes, own)));
+        self.check.set(
+            (needs_limit && self.store.is_leader()).then(|| Self::missing_limit_check(usage.bytes, own)),
+        );
         Ok(())
     }
 
@@ -104,16 +105,13 @@ impl StoreMonitor {
         })
     }
 
-    fn missing_limit_check(&self, used: u64, volume: Volume) -> Check {
-        let mut detail = format!(
+    fn missing_limit_check(used: u64, volume: Volume) -> Check {
+        let detail = format!(
             "the store takes {} of {}, and its history has no byte limit: set messages.retention_bytes to auto on all nodes, or \
              to 0 to keep it so",
             format_bytes(used),
             format_bytes(volume.available_bytes)
         );
-        if self.state.borrow().formats < Formats::V0_4 {
-            detail = format!("{detail}; the limit {}", Formats::V0_4.upgrade_required_message());
-        }
         Check { name: "history", status: CheckStatus::Degraded, detail }
     }
 }

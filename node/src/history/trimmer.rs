@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hub_core::control::{Command, Formats, Reply, State};
+use hub_core::control::{Command, Reply, State};
 use hub_core::job::{Action, HistoryRange};
 use hub_core::log_throttle::LogThrottle;
 use hub_core::port::{Clock, Replicator, StoreError, StoreStatus};
@@ -66,8 +66,7 @@ impl Worker for HistoryTrimmer {
 impl HistoryTrimmer {
     /// Restored messages stay unchanged until an operator has checked them.
     fn is_in_charge(&self) -> bool {
-        let state = self.state.borrow();
-        self.store.is_leader() && state.formats >= Formats::V0_4 && state.restore_hold.is_none()
+        self.store.is_leader() && self.state.borrow().restore_hold.is_none()
     }
 
     async fn round(&self, cursor: &mut HistoryCursor) -> Result<(), StoreError> {

@@ -3,13 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-use hub_core::control::{Command, Formats, Refusal, Reply, SagaCommand, TransactionCommand};
+use hub_core::control::{Command, Refusal, Reply, SagaCommand, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::NodeId;
 use hub_core::port::{Clock, ProposeError, Replicator, Submitted};
 use hub_core::transaction::Pause;
 use tracing::warn;
 
+use crate::VERSION;
 use crate::context::NodeContext;
 use crate::data_folder::{DataFolder, IdentityWriter};
 use crate::error::CodedError;
@@ -60,26 +61,20 @@ pub(crate) async fn finish(
     let others: Vec<NodeId> =
         state.members.keys().copied().filter(|node| Some(*node) != identity.node).collect();
     for node in others {
-        let proposal = Submitted { request: context.ids.request_id(), command: Command::Remove { node } };
-        let done = groups.control.propose(proposal, deadline).await.map_err(|error| failed(&error))?;
-        match done.reply {
+        let removed = propose(context, groups, Command::Remove { node }, deadline).await;
+        match removed.map_err(|error| failed(&error))? {
             Reply::Refused(Refusal::NoNode) => {}
             Reply::Refused(refusal) => return Err(failed(&refusal)),
             _ => warn!(%node, "the recovery leaves this node behind; it can only join as a new node"),
         }
     }
+    raise_formats(context, groups, deadline).await.map_err(|error| failed(&error))?;
     pause_transactions(context, groups, deadline).await.map_err(|error| failed(&error))?;
 
-    // Since 0.4, this also records the time of the recovery.
-    let has_open_sagas = !state.sagas.open().is_empty();
-    if has_open_sagas || state.formats >= Formats::V0_4 {
-        let proposal = Submitted {
-            request: context.ids.request_id(),
-            command: Command::Saga(SagaCommand::MarkRestored),
-        };
-        groups.control.propose(proposal, deadline).await.map_err(|error| failed(&error))?;
-    }
-    if has_open_sagas {
+    // This also records the time of the recovery.
+    let mark_restored = Command::Saga(SagaCommand::MarkRestored);
+    propose(context, groups, mark_restored, deadline).await.map_err(|error| failed(&error))?;
+    if !state.sagas.open().is_empty() {
         warn!(
             "the open sagas are stuck until you have checked them: `message-hub sagas list --status stuck`"
         );
@@ -87,6 +82,34 @@ pub(crate) async fn finish(
     let identity = identity.recovered();
     identity_writer.save(&identity)?;
     Ok(identity)
+}
+
+/// Raises old formats ahead of the [usual time](crate::watchers::raise), because those before 0.4 cannot record
+/// the recovery. This node is the only member by now, so only its own recorded version is in the way.
+async fn raise_formats(
+    context: &NodeContext,
+    groups: &Groups,
+    deadline: Instant,
+) -> Result<(), ProposeError> {
+    let state = groups.view.view();
+    let Some((raise, member)) = state.pending_raise().zip(state.members.get(&groups.node)) else {
+        return Ok(());
+    };
+
+    let admit = Command::Admit {
+        node: Some(member.id),
+        incarnation: member.incarnation,
+        raft_addr: member.raft_addr.clone(),
+        rest_url: member.rest_url.clone(),
+        version: VERSION.into(),
+    };
+    for command in [admit, raise.command] {
+        if let Reply::Refused(refusal) = propose(context, groups, command, deadline).await? {
+            warn!(%refusal, "the formats are raised only after the recovery");
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Pauses transactions, even if none is open here: the lost nodes may have known others, whose participants still hold locks.
@@ -98,18 +121,17 @@ async fn pause_transactions(
     deadline: Instant,
 ) -> Result<(), ProposeError> {
     let pause = Command::Transaction(TransactionCommand::Pause { by: Pause::BY_RECOVERY.into() });
-    let proposal = Submitted { request: context.ids.request_id(), command: pause };
-    groups.control.propose(proposal, deadline).await?;
-    let state = groups.view.view();
-    if state.transactions.open() > 0 && state.formats < Formats::V0_2 {
-        warn!(
-            "transactions are paused: start their participants, then run `message-hub cluster upgrade --finish` and \
-             `message-hub transactions resume`"
-        );
-    } else {
-        warn!(
-            "transactions are paused: start their participants, then run `message-hub transactions resume`"
-        );
-    }
+    propose(context, groups, pause, deadline).await?;
+    warn!("transactions are paused: start their participants, then run `message-hub transactions resume`");
     Ok(())
+}
+
+async fn propose(
+    context: &NodeContext,
+    groups: &Groups,
+    command: Command,
+    deadline: Instant,
+) -> Result<Reply, ProposeError> {
+    let proposal = Submitted { request: context.ids.request_id(), command };
+    Ok(groups.control.propose(proposal, deadline).await?.reply)
 }

@@ -1,5 +1,4 @@
-//! Logs when an upgrade is finished, and finishes it automatically if configured. From then on, the log of the messages uses a
-//! file that earlier versions do not know.
+//! Logs when the formats change, and finishes an upgrade automatically if configured.
 
 use std::time::Duration;
 
@@ -20,9 +19,9 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff before the next attempt, in which this node may learn that the upgrade is already finished.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Whether every node can read the newest formats, but they are not written yet.
+/// Whether every node can read the newest formats, but the upgrade is not finished yet.
 fn can_finish(state: &State) -> bool {
-    state.formats < Formats::NEWEST
+    !state.is_upgrade_finished()
         && !state.members.is_empty()
         && state.too_old_for(Formats::NEWEST).next().is_none()
 }
@@ -36,20 +35,20 @@ pub(crate) fn watch(context: &NodeContext, groups: &Groups) {
     let context = context.clone();
     let control = groups.proposals();
     let mut state = groups.cluster.clone();
-    let mut messages = groups.messages.group.clone();
     context.tasks.clone().spawn_once(TASK, |_| async move {
         let mut formats = state.borrow().formats;
+        let mut keeps_dead_letters = false;
         loop {
             let found = state.borrow_and_update().clone();
             if found.formats != formats {
                 formats = found.formats;
-                info!("the upgrade is finished: every node has to run {} or newer", formats.min_version());
+                info!("the formats have changed: every node has to run {} or newer", formats.min_version());
             }
-            if formats >= Formats::V0_2
-                && let Some(messages) = messages.take()
-            {
-                messages.split_syncs().await;
+            if found.keeps_dead_letters && !keeps_dead_letters {
+                warn!("all dead letters are kept until you run `message-hub cluster upgrade --finish`");
             }
+            keeps_dead_letters = found.keeps_dead_letters;
+
             if *automatic.borrow_and_update() && can_finish(&found) {
                 let command = Command::FinishUpgrade(Formats::NEWEST);
                 let proposal = Submitted { request: context.ids.request_id(), command };
@@ -124,6 +123,16 @@ mod tests {
         assert_eq!(cluster.admit(2, "0.6.0"), (true, old));
         assert_eq!(cluster.apply(Command::FinishUpgrade(new)), (false, new));
         assert_eq!(cluster.apply(Command::FinishUpgrade(old)), (false, new));
+    }
+
+    #[test]
+    fn an_upgrade_can_be_finished_after_a_raise_from_0_1() {
+        let mut cluster = Cluster::default();
+        cluster.admit(1, "0.1.0");
+        cluster.admit(1, "0.6.0");
+
+        assert_eq!(cluster.apply(Command::RaiseFromV0_1), (true, Formats::V0_6));
+        assert_eq!(cluster.apply(Command::FinishUpgrade(Formats::V0_6)), (false, Formats::V0_6));
     }
 
     #[test]

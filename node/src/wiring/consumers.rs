@@ -98,9 +98,9 @@ pub(super) fn start(
         watcher: Arc::clone(&watcher),
     };
     queue.listen(Arc::new(listener));
-    context.tasks.spawn_worker(task("watcher"), poller);
-    context.tasks.spawn_worker(task("consumers"), consumer_worker);
-    context.tasks.spawn_worker(FAN_OUT_TASK, fan_out);
+    context.serving.spawn_worker(task("watcher"), poller);
+    context.serving.spawn_worker(task("consumers"), consumer_worker);
+    context.serving.spawn_worker(FAN_OUT_TASK, fan_out);
     start_drivers(context, groups, cache, Arc::clone(&watcher)).map_err(metrics_error)?;
     Ok(ConsumerPorts { consumers, watcher })
 }
@@ -128,7 +128,7 @@ fn start_drivers(
     let limiter =
         RunLimiter::new(Arc::clone(&cache.port), context.settings.select(|config| rates(&config.limits)));
     let schedules = ScheduleDriver::new(ports, limiter, &context.registry)?;
-    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("sagas") }, sagas);
-    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("schedules") }, schedules);
+    context.serving.spawn_worker(TaskKind { stage: Stage::Work, ..task("sagas") }, sagas);
+    context.serving.spawn_worker(TaskKind { stage: Stage::Work, ..task("schedules") }, schedules);
     Ok(())
 }

@@ -131,8 +131,8 @@ pub(crate) fn start(
         })
         .map_err(metrics_error)?;
     let metrics = dispatcher.metrics();
-    context.tasks.spawn_worker(task("delivery"), dispatcher);
-    context.tasks.spawn_worker(task("sweeper"), sweeper);
+    context.serving.spawn_worker(task("delivery"), dispatcher);
+    context.serving.spawn_worker(task("sweeper"), sweeper);
     Ok((health, metrics))
 }
 
@@ -179,8 +179,8 @@ fn start_health_checks(
         heartbeats.clone(),
         reports.clone(),
     );
-    context.tasks.spawn_worker(task("health_checks"), checker);
-    context.tasks.spawn_worker(task("heartbeats"), lease_manager);
+    context.serving.spawn_worker(task("health_checks"), checker);
+    context.serving.spawn_worker(task("heartbeats"), lease_manager);
     Ok(HealthPorts {
         reports: Arc::new(reports),
         heartbeats: Arc::new(heartbeats),

@@ -67,6 +67,7 @@ pub(crate) async fn open(
     let reader = machine.reader();
     let compactor = machine.compactor();
     let mut options = groups::options(context, folder, Group::Messages);
+    options.may_write = context.serving.subscribe();
     options.checkpoint_every = CHECKPOINT_ENTRIES;
     options.log.max_bytes = log_bytes(context, folder);
     options.keep_entries = options.log.max_bytes / MIN_ENTRY_BYTES;
@@ -75,6 +76,7 @@ pub(crate) async fn open(
     groups::watch_failure(context, Group::Messages, &group);
     // The messages are often newer than the control state. If hub time were behind them, retries would not wait.
     context.clock.advance_to(reader.clock().await);
+    split_syncs(context, group.clone());
     stop_if_damaged(context, reader.clone());
     step_down_while_rebuilding(context, transport.node(), &reader, &group);
 
@@ -94,7 +96,7 @@ pub(crate) async fn open(
     let mut options = store_options(context, folder);
     options.scheduled_limit = context.scheduled_limit(state.clone());
     let (service, store) = options.build(ports);
-    context.tasks.spawn_once(TASK, |tokens| async move {
+    context.serving.spawn_once(TASK, |tokens| async move {
         service.run(tokens.soft).await;
         Ok(())
     });
@@ -142,6 +144,14 @@ pub(crate) async fn open(
     })
 }
 
+/// Makes small syncs of the log cheaper once the node serves. Until then, it may go back to any version.
+fn split_syncs(context: &NodeContext, group: MessageGroup) {
+    context.serving.spawn_once(watcher("split_syncs"), |_| async move {
+        group.split_syncs().await;
+        Ok(())
+    });
+}
+
 fn log_bytes(context: &NodeContext, folder: &DataFolder) -> u64 {
     match context.config.raft.log_bytes {
         Some(size) => size.0,
@@ -161,8 +171,8 @@ fn limit_history(context: &NodeContext, control: &ControlGroup, monitor: history
         clock: context.dyn_clock(),
         trimmed: monitor.metrics.trimmed.clone(),
     };
-    context.tasks.spawn_worker(watcher("store_monitor"), monitor);
-    context.tasks.spawn_worker(watcher("history_trimmer"), trimmer);
+    context.serving.spawn_worker(watcher("store_monitor"), monitor);
+    context.serving.spawn_worker(watcher("history_trimmer"), trimmer);
 }
 
 /// Starts the compaction after erasures, and returns its check.
@@ -180,7 +190,7 @@ fn start_compaction(
         pending: monitor.metrics.erasure_pending.clone(),
         check: check.clone(),
     };
-    context.tasks.spawn_worker(TaskKind { name: "compaction", ..TASK }, worker);
+    context.serving.spawn_worker(TaskKind { name: "compaction", ..TASK }, worker);
     check
 }
 

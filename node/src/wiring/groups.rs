@@ -53,6 +53,7 @@ pub(super) async fn open(
     let state = view.subscribe();
     // New timestamps must not be older than those in the log.
     context.clock.advance_to(state.borrow().clock);
+    context.serving.follow(state.clone());
     let (relay, cluster) = StateRelay::new(state.clone());
     context.tasks.spawn_worker(task("relay", OnCancel::Drop), relay);
     let breakers = breakers(context, transport.node(), &control, &state)?;
@@ -70,7 +71,17 @@ pub(super) async fn open(
     }
     messages.checks = split_brain::watch(context, transport, &control, &state, &messages);
     let distance = distance::watch(&context.tasks, transport, state.clone(), profile);
-    Ok(Groups { control, view, state, cluster, messages, delivery, breakers, distance })
+    Ok(Groups {
+        node: transport.node(),
+        control,
+        view,
+        state,
+        cluster,
+        messages,
+        delivery,
+        breakers,
+        distance,
+    })
 }
 
 /// The breakers of this node, connected to those of the cluster.
@@ -96,7 +107,7 @@ fn breakers(
     let (worker, handle) = breaker::Options { defaults, all_deliver: context.config.postgres.url.is_some() }
         .build(ports)
         .map_err(metrics_error)?;
-    context.tasks.spawn_worker(task("breakers", OnCancel::Drop), worker);
+    context.serving.spawn_worker(task("breakers", OnCancel::Drop), worker);
     Ok(handle)
 }
 

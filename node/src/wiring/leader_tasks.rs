@@ -27,14 +27,14 @@ pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandl
         log: Arc::clone(&groups.messages.audit),
         clock: context.dyn_clock(),
     });
-    context.tasks.spawn_worker(task("audit"), audit_writer);
+    context.serving.spawn_worker(task("audit"), audit_writer);
     let rescheduler = RetryRescheduler::new(rescheduler::Ports {
         state: groups.state.clone(),
         leadership: leadership.clone(),
         store: Arc::clone(&groups.messages.store),
         clock: context.dyn_clock(),
     });
-    context.tasks.spawn_worker(task("hastener"), rescheduler);
+    context.serving.spawn_worker(task("hastener"), rescheduler);
     let jobs = JobScheduler::new(jobs::Ports {
         stats: context.stats.clone(),
         state: groups.state.clone(),
@@ -48,7 +48,7 @@ pub(super) fn start(context: &NodeContext, groups: &Groups, handles: &GroupHandl
         clock: context.dyn_clock(),
         ids: Arc::clone(&context.ids),
     });
-    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("jobs") }, jobs);
+    context.serving.spawn_worker(TaskKind { stage: Stage::Work, ..task("jobs") }, jobs);
 }
 
 /// Starts a projector for each available store.
@@ -87,5 +87,5 @@ fn start_projector<P: Projection>(
         verify_interval: projector::VERIFY_INTERVAL,
         clock: context.dyn_clock(),
     });
-    context.tasks.spawn_worker(task(name), projector);
+    context.serving.spawn_worker(task(name), projector);
 }

@@ -53,7 +53,7 @@ use crate::startup_server::StartupServer;
 use crate::store_kind::StoreKind;
 use crate::telemetry::disk_space;
 use crate::watchers::leadership::LeadershipWatcher;
-use crate::watchers::{incidents, restore_hold, upgrade};
+use crate::watchers::{incidents, raise, restore_hold, upgrade};
 use crate::{VERSION, auth};
 
 /// Time limit for the other nodes to report their clocks at the start.
@@ -159,6 +159,7 @@ impl Node {
         let (cluster, handles) = control_port(&context, &transport, &groups, &peers, &cache, fenced);
         start_clock_sync(&context, &endpoints, &groups, &peers, &handles)?;
         start_state_watchers(&context, &transport, &groups, &handles, &peers, &cache)?;
+        raise::start(&context, &groups, &peers, &startup).await;
         wait_for_newest_marker(&context, &groups).await;
         let targets = targets(&context, own_ports, &groups);
         let (health, consumers) =

@@ -70,7 +70,7 @@ pub(crate) async fn open(
     options.scheduled_limit = context.scheduled_limit(state.clone());
     let (service, store) = options.build(ports).map_err(coded_error)?;
     let clock = Arc::clone(&context.clock);
-    context.tasks.spawn_once(task("message_store", OnCancel::Finish), |tokens| async move {
+    context.serving.spawn_once(task("message_store", OnCancel::Finish), |tokens| async move {
         // This starts the deliveries. With a wrong date in their signatures, targets would reject them.
         tokens.soft.run_until_cancelled(clock.settled()).await;
         Box::pin(service.run(tokens.soft)).await;
@@ -130,11 +130,11 @@ fn start_markers(
         retention,
         &context.registry,
     )?;
-    context.tasks.spawn_worker(TaskKind { stage: Stage::Work, ..task("markers", OnCancel::Drop) }, writer);
+    context.serving.spawn_worker(TaskKind { stage: Stage::Work, ..task("markers", OnCancel::Drop) }, writer);
     Ok(markers)
 }
 
-/// Reads the control state behind a read barrier, once the cluster writes markers.
+/// Reads the control state behind a read barrier.
 struct LinearizableState {
     control: ControlGroup,
     state: watch::Receiver<State>,
@@ -151,9 +151,7 @@ impl ControlReader for LinearizableState {
     }
 
     async fn read(&self, deadline: Instant) -> Result<State, ReadError> {
-        if self.formats() >= Formats::V0_4 {
-            self.control.read_barrier(deadline).await?;
-        }
+        self.control.read_barrier(deadline).await?;
         Ok(self.state.borrow().clone())
     }
 }

@@ -98,7 +98,7 @@ pub(super) fn attach<S: OutboxStore + DeliveryQueue>(
 ) -> Arc<dyn DeliveryQueue> {
     let (service, queue) = broker.attach(Arc::clone(store) as _, Arc::clone(store) as _);
     let drain = context.tasks.tokens(Stage::Work).soft;
-    context.tasks.spawn_once(TASK, |tokens| async move {
+    context.serving.spawn_once(TASK, |tokens| async move {
         Box::pin(service.run(drain, tokens.soft)).await;
         Ok(())
     });

@@ -48,9 +48,9 @@ pub(crate) fn start(
     let driver = ports.build().map_err(metrics_error)?;
     let gauges = TransactionGauges::new(groups.state.clone(), context.dyn_clock()).map_err(metrics_error)?;
     context.registry.register(Box::new(gauges)).map_err(metrics_error)?;
-    context.tasks.spawn_worker(DRIVER_TASK, driver);
+    context.serving.spawn_worker(DRIVER_TASK, driver);
     let notifier = LocalNotifier::new(groups.state.clone());
     let worker = notifier.clone();
-    context.tasks.spawn_worker(NOTIFIER_TASK, worker);
+    context.serving.spawn_worker(NOTIFIER_TASK, worker);
     Ok(notifier)
 }

@@ -123,10 +123,13 @@ impl<M: StateMachine> Batcher<M> {
         }
     }
 
-    /// Whether nothing can be written: the majority is lost, or this node leads and its disk is full.
+    /// Whether nothing can be written: the majority is lost, or this node leads, and its disk is full or it
+    /// may not write.
     fn is_write_blocked(&self) -> bool {
         let spent = || self.core.transport.headroom().current() == DiskHeadroom::Exhausted;
-        self.core.leader_contact.is_quorum_lost() || (self.core.leading().is_some() && spent())
+        let may_write = || *self.core.options.may_write.borrow();
+        self.core.leader_contact.is_quorum_lost()
+            || (self.core.leading().is_some() && (spent() || !may_write()))
     }
 
     /// While nothing can be written, refuses the proposals that were never sent. The others stay, because their outcome may still

@@ -252,8 +252,8 @@ impl<M: StateMachine> Group<M> {
         failed.unwrap_or_else(|| GroupFailure { code: code::INTERNAL, reason: "group is gone".into() })
     }
 
-    /// Makes small syncs of the log cheaper from now on, by writing them to a file of their own. Versions before 0.2 do not know
-    /// that file, so call this only when the cluster writes the formats of 0.2.
+    /// Makes small syncs of the log cheaper from now on, by writing them to a file of their own. Version 0.1 does not know
+    /// that file, so call this only once the node cannot go back to it.
     pub async fn split_syncs(&self) {
         let log = self.core.log.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || log.split_syncs()).await {
