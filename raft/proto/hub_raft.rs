@@ -175,29 +175,6 @@ pub struct SnapshotHeader {
     pub state: ::core::option::Option<AppliedState>,
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Of all bytes. Only with the call `Snapshot`: a chunk has its own.
-    #[prost(uint32, tag = "5")]
-    pub crc32c: u32,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SnapshotPart {
-    #[prost(oneof = "snapshot_part::Part", tags = "1, 2")]
-    pub part: ::core::option::Option<snapshot_part::Part>,
-}
-/// Nested message and enum types in `SnapshotPart`.
-pub mod snapshot_part {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Part {
-        #[prost(message, tag = "1")]
-        Header(super::SnapshotHeader),
-        #[prost(bytes, tag = "2")]
-        Data(::prost::bytes::Bytes),
-    }
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SnapshotReply {
-    #[prost(message, optional, tag = "1")]
-    pub vote: ::core::option::Option<Vote>,
 }
 /// A part of a snapshot. The leader repeats it until it gets a reply.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -522,13 +499,6 @@ pub struct RecallRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecallReply {
-    /// For version 0.2, which asks only the leader: the entry that the asking node must have. Absent if it is no member.
-    #[prost(message, optional, tag = "1")]
-    pub acknowledged: ::core::option::Option<LogId>,
-    /// Whether the answering node leads the group.
-    #[prost(bool, tag = "2")]
-    pub leads: bool,
-    /// Absent if the answering node has version 0.2.
     #[prost(message, optional, tag = "3")]
     pub answer: ::core::option::Option<RecallAnswer>,
 }
@@ -1139,27 +1109,6 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("hub.raft.v1.Raft", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
-        /// From and to version 0.3, which does not know `PutSnapshotChunk`.
-        pub async fn snapshot(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPart>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/hub.raft.v1.Raft/Snapshot",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("hub.raft.v1.Raft", "Snapshot"));
-            self.inner.client_streaming(req, path, codec).await
-        }
     }
 }
 /// Generated server implementations.
@@ -1202,11 +1151,6 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::TransferReply>, tonic::Status>;
-        /// From and to version 0.3, which does not know `PutSnapshotChunk`.
-        async fn snapshot(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::SnapshotPart>>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotReply>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct RaftServer<T> {
@@ -1498,53 +1442,6 @@ pub mod raft_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/hub.raft.v1.Raft/Snapshot" => {
-                    #[allow(non_camel_case_types)]
-                    struct SnapshotSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::ClientStreamingService<super::SnapshotPart>
-                    for SnapshotSvc<T> {
-                        type Response = super::SnapshotReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::SnapshotPart>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::snapshot(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SnapshotSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 pub(crate) use self::clock::SystemClock;
-use crate::network::{ClusterKey, GroupEndpoint, SnapshotParts, Transport, TransportOptions};
+use crate::network::{ClusterKey, GroupEndpoint, Transport, TransportOptions};
 use crate::proto as pb;
 use crate::type_config::C;
 
@@ -66,8 +66,6 @@ pub(crate) struct FakeFollower {
     pub(crate) heartbeats: AtomicU64,
     /// Notified when it is sent a copy of the state.
     pub(crate) snapshot_received: Notify,
-    /// With a status, it answers like a leader of version 0.2 that has heard from nobody in its term.
-    pub(crate) leader_status: Option<pb::GroupStatus>,
 }
 
 fn refused<T>() -> Result<T, Status> {
@@ -109,10 +107,6 @@ impl GroupEndpoint for FakeFollower {
         refused()
     }
 
-    async fn snapshot(&self, _: pb::SnapshotHeader, _: SnapshotParts) -> Result<pb::SnapshotReply, Status> {
-        refused()
-    }
-
     async fn put_snapshot_chunk(
         &self,
         _: pb::SnapshotHeader,
@@ -135,11 +129,11 @@ impl GroupEndpoint for FakeFollower {
     }
 
     async fn recall(&self, _: NodeId) -> Result<pb::RecallReply, Status> {
-        Ok(pb::RecallReply { leads: self.leader_status.is_some(), ..pb::RecallReply::default() })
+        Ok(pb::RecallReply::default())
     }
 
     fn status(&self) -> pb::GroupStatus {
-        self.leader_status.clone().unwrap_or_default()
+        pb::GroupStatus::default()
     }
 
     fn compare_replica(&self, _: NodeId, _: pb::ReplicaReport) {}

@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::core::Core;
 use super::proposal::{Proposal, ProposalOutcome, QueueItem, Waiter, WriteState};
-use crate::network::{GroupEndpoint, HeadroomTracker, SnapshotParts};
+use crate::network::{GroupEndpoint, HeadroomTracker};
 use crate::proto as pb;
 use crate::type_config::C;
 
@@ -201,16 +201,6 @@ impl<M: StateMachine> GroupEndpoint for Core<M> {
         self.vote_hold.check_candidate(request.last_log_id().copied())?;
         self.leader_history.lock().note_transfer(request.from_leader().leader_id().term);
         self.raft.handle_transfer_leader(request).await.map_err(fatal_status)
-    }
-
-    async fn snapshot(
-        &self,
-        header: pb::SnapshotHeader,
-        parts: SnapshotParts,
-    ) -> Result<pb::SnapshotReply, Status> {
-        self.vote_hold.check_leader(&pb::vote_from_proto(header.vote.as_ref())?)?;
-        let vote = self.snapshots.put_stream(&self.raft, header, parts).await?;
-        Ok(pb::SnapshotReply { vote: Some(vote) })
     }
 
     async fn put_snapshot_chunk(

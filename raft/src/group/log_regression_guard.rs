@@ -19,7 +19,7 @@ use openraft::errors::Fatal;
 use super::core::Core;
 use super::vote_hold::VoteHold;
 use crate::network::TransportInner;
-use crate::proto::{self as pb, HubClient, log_id_from_proto, log_id_to_proto};
+use crate::proto::{self as pb, log_id_from_proto, log_id_to_proto};
 use crate::type_config::{C, LogId, log_id};
 
 /// Time limit for another node's answer.
@@ -86,14 +86,8 @@ impl<M: StateMachine> Core<M> {
             None => Role::Learner,
         };
         let required = required_id(role, state.committed);
-        // Version 0.2 reports an old copy whenever its log ends before this entry, so it gets the one that it has acknowledged
-        // in this term, if there is one.
-        let in_this_term = matched.filter(|id| Some(*id.committed_leader_id()) == state.leading);
-        let acknowledged = in_this_term.or(required).filter(|_| progress.is_some());
         let encode = |id: Option<LogId>| id.as_ref().map(log_id_to_proto);
         Ok(pb::RecallReply {
-            acknowledged: encode(acknowledged),
-            leads: state.leading.is_some(),
             answer: Some(pb::RecallAnswer { required: encode(required), matched: encode(matched) }),
         })
     }
@@ -188,34 +182,12 @@ pub(super) async fn query_all(
     join_all(queried).await.into_iter().flatten().collect()
 }
 
-/// `None` if the node does not answer in time, has not opened the group, or is a follower of version 0.2.
+/// `None` if the node does not answer in time, or has not opened the group.
 async fn query(transport: &Arc<TransportInner>, group: &str, node: NodeId) -> Option<RequiredPosition> {
     let client = transport.client(node);
-    let queried = async {
-        let reply = client.recall(pb::RecallRequest { group: group.to_owned() }).await.ok()?;
-        let decode = |id: Option<pb::LogId>| id.as_ref().map(log_id_from_proto);
-        match reply.answer {
-            Some(response) => Some(RequiredPosition {
-                required: decode(response.required),
-                matched: decode(response.matched),
-            }),
-            None if reply.leads => query_leader_of_0_2(&client, group, node).await,
-            None => None,
-        }
-    };
-    tokio::time::timeout(QUERY_TIMEOUT, queried).await.ok()?
-}
+    let recalled = client.recall(pb::RecallRequest { group: group.to_owned() });
+    let answer = tokio::time::timeout(QUERY_TIMEOUT, recalled).await.ok()?.ok()?.answer?;
 
-/// A leader of version 0.2 answers only with what was acknowledged in its term. Its status has the rest.
-async fn query_leader_of_0_2(client: &HubClient, group: &str, node: NodeId) -> Option<RequiredPosition> {
-    let groups = client.status(pb::StatusRequest {}).await.ok()?.groups;
-    // A leader without a majority names no leader.
-    let status =
-        groups.iter().find(|status| status.group == group && [0, node.0].contains(&status.leader))?;
-    // It must still lead after the status. Otherwise, the term there could be that of another leader.
-    let reply = client.recall(pb::RecallRequest { group: group.to_owned() }).await.ok()?;
-    let matched = reply.acknowledged.as_ref().map(log_id_from_proto);
-    let role = Role::Leader { leader: (status.term, node.0), matched: matched.map(position) };
-    let committed = log_id(status.term, node.0, status.committed_index);
-    reply.leads.then(|| RequiredPosition { required: required_id(role, Some(committed)), matched })
+    let decode = |id: Option<pb::LogId>| id.as_ref().map(log_id_from_proto);
+    Some(RequiredPosition { required: decode(answer.required), matched: decode(answer.matched) })
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::id::{NodeId, RequestId};
@@ -20,9 +19,9 @@ use crate::config::GroupOptions;
 use crate::network::{GroupEndpoint, Transport};
 use crate::proto as pb;
 use crate::state_machine::{MemoryOptions, MemoryState, View};
-use crate::testing::{FakeFollower, SystemClock, TEST_TIMEOUT, transport, wait_until};
+use crate::testing::{SystemClock, TEST_TIMEOUT, transport, wait_until};
 use crate::toy::{Set, Toy};
-use crate::type_config::{LogId, NodeAddr, Vote, log_id};
+use crate::type_config::{LogId, NodeAddr, Vote};
 
 /// The node that has all entries.
 const COMPLETE: u64 = 1;
@@ -229,36 +228,16 @@ async fn the_lagging_node_tells_it_what_is_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_version_0_2_gets_the_commit_index_from_a_new_leader() {
+async fn a_new_leader_requires_all_that_its_predecessor_has_committed() {
     let mut cluster = Cluster::with_lagging_node().await;
     let acknowledged = cluster.nodes[&OLD].toys.core.raft.metrics().borrow_watched().local_committed;
     cluster.stop(OLD).await;
     let complete = &cluster.nodes[&COMPLETE].toys.core;
     wait_until("an answer that covers all writes", async || {
         let reply = GroupEndpoint::recall(&**complete, NodeId(OLD)).await.unwrap();
-        reply.leads && reply.acknowledged.as_ref().map(pb::log_id_from_proto) >= acknowledged
+        let required = reply.answer.and_then(|answer| answer.required);
+        complete.leading().is_some() && required.as_ref().map(pb::log_id_from_proto) >= acknowledged
     })
     .await;
     cluster.check_nothing_is_lost().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_takes_the_commit_index_from_the_status_of_a_leader_of_version_0_2() {
-    let dir = tempfile::tempdir().unwrap();
-    let (leader, there) = transport(COMPLETE).await;
-    let group = "toys".to_owned();
-    let status =
-        pb::GroupStatus { group, leader: COMPLETE, term: 5, committed_index: 30, ..Default::default() };
-    leader.inner.register(
-        &"toys".into(),
-        Arc::new(FakeFollower { leader_status: Some(status), ..FakeFollower::default() }),
-    );
-    let (transport, address) = transport(OLD).await;
-    transport.set_address(NodeId(COMPLETE), &there);
-    let old = Node::open(dir.path(), transport, address).await;
-
-    assert!(!old.considers(Some(log_id(4, OLD, 40))).await, "the commit index of a new leader may lag");
-    assert!(old.considers(Some(log_id(5, COMPLETE, 41))).await);
-    old.stop().await;
-    leader.shutdown().await;
 }

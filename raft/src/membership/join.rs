@@ -58,7 +58,7 @@ pub struct ProbedNode {
     pub node: NodeId,
     /// The generation of its cluster; 0 if it has none, or does not say.
     pub generation: u64,
-    /// Its wall clock. Nodes before 0.5 do not report it.
+    /// Its wall clock, if it reports it.
     pub wall: Option<Timestamp>,
 }
 

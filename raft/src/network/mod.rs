@@ -29,7 +29,7 @@ pub use health::HealthRpc;
 pub use invitation::Invitation;
 pub use key::ClusterKey;
 pub use repair::RepairRpc;
-pub(crate) use server::{GroupEndpoint, JoinService, SnapshotParts};
+pub(crate) use server::{GroupEndpoint, JoinService};
 pub use stats::{StatsFn, StatsRpc};
 pub(crate) use transport::TransportInner;
 pub use transport::{BootstrapPromiseFn, Transport, TransportOptions, TroublesFn};

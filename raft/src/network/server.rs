@@ -23,10 +23,7 @@ use super::transport::TransportInner;
 use super::{breaker, repair, stats};
 use crate::proto::raft_server::Raft;
 use crate::proto::{self as pb, Hub, Malformed};
-use crate::type_config::{C, Vote};
-
-/// Parts of a snapshot as they arrive.
-pub(crate) type SnapshotParts = BoxStream<'static, Result<bytes::Bytes, Status>>;
+use crate::type_config::C;
 
 /// The server's interface to one group.
 #[async_trait]
@@ -39,11 +36,6 @@ pub(crate) trait GroupEndpoint: Send + Sync {
     async fn vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status>;
     async fn pre_vote(&self, request: VoteRequest<C>) -> Result<VoteResponse<C>, Status>;
     async fn transfer(&self, request: TransferLeaderRequest<C>) -> Result<TransferLeaderResponse<C>, Status>;
-    async fn snapshot(
-        &self,
-        header: pb::SnapshotHeader,
-        parts: SnapshotParts,
-    ) -> Result<pb::SnapshotReply, Status>;
     async fn put_snapshot_chunk(
         &self,
         header: pb::SnapshotHeader,
@@ -92,20 +84,12 @@ impl PeerService {
     }
 }
 
-fn vote_request(request: &pb::VoteRequest, group: &dyn GroupEndpoint) -> Result<VoteRequest<C>, Malformed> {
-    let leadership_transfer_from = match &request.transfer_from {
-        Some(vote) => Some(pb::vote_from_proto(Some(vote))?),
-        // Version 0.3 does not name the leader that hands over, so it is taken to be the one that this node follows.
-        None => request.leadership_transfer.then(|| {
-            let status = group.status();
-            Vote::new_committed(status.term, status.leader)
-        }),
-    };
-
+fn vote_request(request: &pb::VoteRequest) -> Result<VoteRequest<C>, Malformed> {
+    let transfer_from = request.transfer_from.as_ref().map(|vote| pb::vote_from_proto(Some(vote)));
     Ok(VoteRequest {
         vote: pb::vote_from_proto(request.vote.as_ref())?,
         last_log_id: request.last_log_id.as_ref().map(pb::log_id_from_proto),
-        leadership_transfer_from,
+        leadership_transfer_from: transfer_from.transpose()?,
     })
 }
 
@@ -154,7 +138,7 @@ impl Raft for PeerService {
         Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        let reply = group.vote(vote_request(&request, &*group)?).await?;
+        let reply = group.vote(vote_request(&request)?).await?;
         Ok(Response::new(pb::vote_reply_to_proto(&reply)))
     }
 
@@ -162,7 +146,7 @@ impl Raft for PeerService {
         Self::require_member(&request)?;
         let request = request.into_inner();
         let group = self.group(&request.group)?;
-        let reply = group.pre_vote(vote_request(&request, &*group)?).await?;
+        let reply = group.pre_vote(vote_request(&request)?).await?;
         Ok(Response::new(pb::vote_reply_to_proto(&reply)))
     }
 
@@ -177,24 +161,6 @@ impl Raft for PeerService {
         let last = request.last_log_id.as_ref().map(pb::log_id_from_proto);
         let reply = group.transfer(TransferLeaderRequest::new(from, request.to, last)).await?;
         Ok(Response::new(pb::transfer_reply_to_proto(&reply)))
-    }
-
-    async fn snapshot(
-        &self,
-        request: Request<Streaming<pb::SnapshotPart>>,
-    ) -> Result<Response<pb::SnapshotReply>, Status> {
-        use pb::snapshot_part::Part;
-        Self::require_member(&request)?;
-        let mut stream = request.into_inner();
-        let Some(pb::SnapshotPart { part: Some(Part::Header(header)) }) = stream.message().await? else {
-            return Err(Status::invalid_argument("a snapshot starts with its header"));
-        };
-        let parts = stream.map(|part| match part?.part {
-            Some(Part::Data(data)) => Ok(data),
-            _ => Err(Status::invalid_argument("a part of a snapshot has no data")),
-        });
-        let reply = self.group(&header.group)?.snapshot(header, parts.boxed()).await?;
-        Ok(Response::new(reply))
     }
 }
 

@@ -7,7 +7,6 @@ mod followers;
 mod incoming;
 mod receiver;
 mod sender;
-mod v0_3;
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use futures::{FutureExt, StreamExt};
 use hub_core::membership::headroom::DiskHeadroom;
 use hub_core::size::format_bytes;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -16,7 +16,7 @@ use super::PEER_TIMEOUT;
 use super::incoming::IncomingSnapshot;
 use crate::consensus::Consensus;
 use crate::log_store::LogHandle;
-use crate::network::{HeadroomTracker, SnapshotParts};
+use crate::network::HeadroomTracker;
 use crate::proto as pb;
 use crate::state_machine::{SnapshotSource, TempSnapshot};
 use crate::type_config::{Snapshot, SnapshotMeta};
@@ -87,22 +87,6 @@ impl SnapshotReceiver {
         }
         let Some(install) = transfer.install.clone() else { return Ok(None) };
         tokio::time::timeout(INSTALL_POLL_TIMEOUT, install).await.ok().transpose()
-    }
-
-    /// Takes a whole snapshot from a leader of version 0.3.
-    pub(crate) async fn put_stream(
-        &self,
-        raft: &Consensus,
-        header: pb::SnapshotHeader,
-        mut parts: SnapshotParts,
-    ) -> Result<pb::Vote, Status> {
-        let mut file = IncomingSnapshot::create(&self.dir).map_err(disk_error)?;
-        while let Some(part) = parts.next().await {
-            self.check_space(&header, file.len())?;
-            file.append(part?).await.map_err(disk_error)?;
-        }
-
-        install(raft, &header, file.finish(header.bytes, header.crc32c).map_err(disk_error)?)?.await
     }
 
     /// Deletes what a leader has sent before it went away.

@@ -14,7 +14,7 @@ use prost::Message as _;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{PEER_TIMEOUT, v0_3};
+use super::PEER_TIMEOUT;
 use crate::network::Network;
 use crate::proto::{self as pb, HubClient};
 use crate::type_config::Vote;
@@ -104,7 +104,6 @@ impl SnapshotSender {
             vote: Some(pb::vote_to_proto(&vote)),
             state: Some(pb::AppliedState::decode(reader.mark().opaque.clone()).map_err(io::Error::other)?),
             bytes,
-            crc32c: 0,
         };
 
         let mut aborted = self.network.followers.begin_transfer(self.target, next_index, &reader);
@@ -139,17 +138,8 @@ impl SnapshotSender {
             chunk.crc32c = crc32c::crc32c_append(chunk.crc32c, &chunk.data);
 
             let started = clock.instant();
-            match self.put(&chunk).await {
-                Ok(None) => {}
-                Ok(Some(vote)) => return Ok(vote),
-                Err(TransferError::Refused(status)) if status.code() == Code::Unimplemented => {
-                    let (followers, target) = (self.network.followers.clone(), self.target);
-                    return v0_3::send(self.channel(), header, reader, move |sent| {
-                        followers.record_progress(target, sent)
-                    })
-                    .await;
-                }
-                Err(error) => return Err(error),
+            if let Some(vote) = self.put(&chunk).await? {
+                return Ok(vote);
             }
             size = next_chunk_size(size, clock.instant().saturating_duration_since(started));
 
@@ -191,11 +181,7 @@ impl SnapshotSender {
     }
 }
 
-pub(super) async fn read_chunk(
-    reader: &Arc<dyn SnapshotReader>,
-    offset: u64,
-    limit: usize,
-) -> io::Result<Bytes> {
+async fn read_chunk(reader: &Arc<dyn SnapshotReader>, offset: u64, limit: usize) -> io::Result<Bytes> {
     let reader = Arc::clone(reader);
     tokio::task::spawn_blocking(move || reader.read_chunk(offset, limit)).await?
 }
