@@ -6,6 +6,10 @@ use message_hub_client::{Call, Client, ClusterView, UpgradeView};
 use super::output::{Output, note};
 use super::{Exit, Failure};
 
+const KEEPS_DEAD_LETTERS: &str = "the cluster keeps all dead letters, as version 0.1 did. Seven days after \
+    `message-hub cluster upgrade --finish`, `messages.dead_letter_retention` and `messages.dead_letter_bytes` \
+    begin to apply";
+
 pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result<(), Failure> {
     if finish {
         let response = client.send(Call::post("/api/v1/cluster/upgrade/finish")).await?;
@@ -19,7 +23,10 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
         }
         return Ok(());
     }
-    let cluster: ClusterView = client.send(Call::get("/api/v1/cluster")).await?.json()?;
+    let response = client.send(Call::get("/api/v1/cluster")).await?;
+    let cluster: ClusterView = response.json()?;
+    // The client's `UpgradeView` is released, so it cannot get this field.
+    let keeps_dead_letters = response.json::<serde_json::Value>()?["upgrade"]["keeps_dead_letters"] == true;
     let titles = ["NODE", "LIVE", "VERSION", "REST"];
     let live = |live: Option<bool>| if live == Some(false) { "no" } else { "yes" };
     let rows: Vec<Vec<String>> = cluster
@@ -38,7 +45,10 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
             })
         })
         .collect();
-    output.rows(&titles, &rows, &serde_json::json!({ "nodes": nodes, "upgrade": cluster.upgrade }))?;
+    let document = serde_json::json!({
+        "nodes": nodes, "upgrade": cluster.upgrade, "keeps_dead_letters": keeps_dead_letters,
+    });
+    output.rows(&titles, &rows, &document)?;
     let Some(upgrade) = cluster.upgrade else {
         note("the node that answered runs 0.1: ask one of the new version how far the upgrade is");
         return Err(Failure::Reported(Exit::Failed));
@@ -47,6 +57,8 @@ pub(super) async fn run(client: &Client, output: Output, finish: bool) -> Result
         note(
             "the node that answered runs the old version: ask one of the new version how far the upgrade is",
         );
+    } else if keeps_dead_letters {
+        note(KEEPS_DEAD_LETTERS);
     } else {
         note(&next_step(&upgrade));
     }

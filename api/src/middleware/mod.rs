@@ -1,8 +1,9 @@
 //! The layers around all routes, from outside to inside: CORS, compression, `handle_request` (the limit on requests in flight,
-//! tracing, panics, problems, metrics and the log), the check of the clock, `If-None-Match`, and wall-clock dates.
+//! tracing, panics, problems, metrics and the log), the checks of the formats and the clock, `If-None-Match`, and wall-clock dates.
 
 mod clock;
 mod compression;
+mod formats;
 mod not_modified;
 mod page;
 
@@ -25,6 +26,7 @@ use tower::util::MapRequestLayer;
 use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
 use self::clock::require_settled_clock;
+use self::formats::require_served_formats;
 pub(crate) use self::not_modified::SkipNotModified;
 use self::not_modified::handle_if_none_match;
 pub(crate) use self::page::with_page_context;
@@ -146,6 +148,8 @@ async fn handle_request(State(hub): State<Arc<Hub>>, mut request: Request, next:
         Problem::new(code::OVERLOADED, "too many requests are in flight on this node")
             .retry_after(Duration::from_secs(1))
             .into_response()
+    } else if let Err(problem) = require_served_formats(&hub, context.route()) {
+        problem.into_response()
     } else if let Err(problem) = require_settled_clock(&hub, &context.method, context.route()).await {
         problem.into_response()
     } else {

@@ -6,7 +6,6 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use hub_core::access::Scope;
-use hub_core::control::Formats;
 use hub_core::erasure::{Eraser, ErasureReport};
 use hub_core::error::code;
 use hub_core::id::{MessageId, SagaId};
@@ -173,8 +172,7 @@ async fn conclude(
 
 async fn authorize(hub: &Hub, change: &ChangeRequest, params: Params, body: Body) -> Result<(), Problem> {
     change.caller.require(Scope::MessagesAdmin)?;
-    change.require_path_only(hub, params, body).await?;
-    hub.require_formats_for_call(Formats::V0_4).await
+    change.require_path_only(hub, params, body).await
 }
 
 fn eraser<'a>(hub: &'a Hub, sagas: &'a Sagas) -> Eraser<'a> {

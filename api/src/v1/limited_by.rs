@@ -1,7 +1,6 @@
 //! Which limit keeps the due messages of a service waiting, and what raises it.
 
 use hub_core::concurrency::Bottleneck;
-use hub_core::control::{Formats, State};
 use hub_core::registry::{DeliverySettings, Service};
 use hub_types::command;
 use serde::Serialize;
@@ -21,7 +20,7 @@ pub(super) struct LimitedBy {
 }
 
 impl LimitedBy {
-    pub(super) fn new(bottleneck: Bottleneck, service: &Service, state: &State) -> Self {
+    pub(super) fn new(bottleneck: Bottleneck, service: &Service) -> Self {
         let name = &service.name;
         let (explanation, action) = match bottleneck {
             Bottleneck::SlowStart => (
@@ -39,7 +38,7 @@ impl LimitedBy {
                 let ceiling = service.delivery.max_concurrency;
                 (
                     format!("{name} is at its `max_concurrency` of {ceiling} for each node"),
-                    raise_ceiling(service, state),
+                    raise_ceiling(service),
                 )
             }
             Bottleneck::Rate => {
@@ -67,14 +66,12 @@ impl LimitedBy {
     }
 }
 
-fn raise_ceiling(service: &Service, state: &State) -> String {
+fn raise_ceiling(service: &Service) -> String {
     let ceiling = service.delivery.max_concurrency;
-    let highest = DeliverySettings::highest_concurrency(state.formats);
+    let highest = DeliverySettings::MAX_CONCURRENCY;
 
     if ceiling < highest {
         command::services_limit_concurrency(&service.name, (2 * ceiling).min(highest))
-    } else if state.formats < Formats::V0_5 {
-        command::cluster_upgrade_finish()
     } else {
         command::services_backlog(&service.name)
     }

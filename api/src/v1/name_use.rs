@@ -83,7 +83,7 @@ pub(super) async fn check_new_service(hub: &Hub, name: &ServiceName) -> Result<(
     Err(Problem::new(code::NAME_IN_USE, detail))
 }
 
-/// Whether the unused name was last a topic's. Of a deletion before the finished upgrade, only schedules can tell.
+/// Whether the unused name was last a topic's. Of a deletion under the formats of 0.3, only schedules can tell.
 fn was_topic(state: &State, name: &ServiceName) -> bool {
     state.deleted_topics.contains_key(name)
         || (!state.services.contains_key(name) && schedules(state, name, true).is_some())

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use hub_core::access::{Revocation, RevocationKey, Scope};
-use hub_core::control::{AccessCommand, Command, Formats, Reply};
+use hub_core::control::{AccessCommand, Command, Reply};
 use hub_core::error::{FieldError, code};
 use hub_core::time::Timestamp;
 use hub_types::access::RevocationInput;
@@ -141,7 +141,6 @@ async fn revoke(
     let body = read_priority_body(&hub, &change.headers, body).await?;
     let input: RevocationInput = json::deserialize(&body.bytes)?;
     let key = revocation_key(&input).map_err(|error| Problem::fields(vec![error]))?;
-    hub.require_formats_for_call(Formats::V0_4).await?;
 
     let age = until.map_or(Duration::ZERO, |until| hub.clock.now().since(until));
     let wanted = hub.clock.wall().minus(age).as_millis().div_euclid(1_000);
@@ -221,7 +220,6 @@ async fn lift(
             format!("in the query: `{}` {detail}", pointer.trim_start_matches('/')),
         )
     })?;
-    hub.require_formats_for_call(Formats::V0_4).await?;
 
     let work = async {
         let command = Command::Access(AccessCommand::Lift { key: key.clone() });

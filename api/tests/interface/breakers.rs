@@ -30,7 +30,7 @@ async fn post(harness: &Harness, rest: &str, body: Value) -> TestResponse {
 /// Makes the nodes 1 to `nodes` members of the cluster. Call this first.
 pub fn init_cluster(harness: &Harness, nodes: u64) {
     for node in 1..=nodes {
-        harness.admit(node, "0");
+        harness.admit(node, "0.5.0");
     }
 }
 
@@ -452,11 +452,11 @@ async fn what_operators_did_is_written_down() {
     post(&harness, "stock/force-open", json!({"reason": "down"})).await.expect(200);
     post(&harness, "stock/force-open", json!({})).await.expect(422);
     post(&harness, "stock/reset", json!({})).await.expect(200);
-    let pause = Call::put("/api/v1/services/stock/pause").admin().header("hub-reason", "a test");
-    harness.call(pause).await.expect(200);
     // Actions by the service itself are not recorded.
     let own = Call::put("/api/v1/services/stock/pause").token(&token("stock", &[Scope::ServicesRegister]));
     harness.call(own).await.expect(200);
+    let pause = Call::put("/api/v1/services/stock/pause").admin().header("hub-reason", "a test");
+    harness.call(pause).await.expect(200);
     harness.call(Call::post("/api/v1/cluster/drain").admin().json(&json!({"node_id": 3}))).await.expect(200);
     let audit = |query: &str| harness.call(Call::get(&format!("/api/v1/audit{query}")).admin());
     let all = audit("").await.expect(200).json();

@@ -4,7 +4,6 @@ use hub_core::error::code;
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness, TestResponse};
-use crate::participants::finish_upgrade;
 
 const REGISTER: &str = "/api/v1/services/register";
 const STOCK: &str = "/api/v1/services/stock";
@@ -50,24 +49,18 @@ async fn a_transaction_that_moves_on_is_always_shown() {
 #[tokio::test]
 async fn only_a_new_service_is_registered() {
     let body = json!({"name": "stock", "url": "http://a.test"});
-    for finished in [false, true] {
-        let harness = Harness::new();
-        if finished {
-            finish_upgrade(&harness);
-        }
-        let new = || register(&harness, ("if-none-match", "*"), &body);
-        new().await.expect(201);
-        new().await.expect(412).rejected(code::REVISION);
-        register(&harness, ("if-none-match", "\"1\""), &body).await.expect(422).rejected(code::NOT_BUILT);
-        harness.call(Call::delete(STOCK).admin()).await.expect(204);
-        // No service has revision 0, and it does not stand for a new service.
-        let refused =
-            register(&harness, ("if-match", "\"0\""), &body).await.expect(412).rejected(code::REVISION);
-        assert_eq!(refused.json()["detail"], "the service is not registered");
-        let both = Call::post(REGISTER).admin().header("if-match", "*").header("if-none-match", "*");
-        let refused = harness.call(both.json(&body)).await;
-        assert!(refused.status.is_client_error());
-    }
+    let harness = Harness::new();
+    let new = || register(&harness, ("if-none-match", "*"), &body);
+    new().await.expect(201);
+    new().await.expect(412).rejected(code::REVISION);
+    register(&harness, ("if-none-match", "\"1\""), &body).await.expect(422).rejected(code::NOT_BUILT);
+    harness.call(Call::delete(STOCK).admin()).await.expect(204);
+    // No service has revision 0, and it does not stand for a new service.
+    let refused = register(&harness, ("if-match", "\"0\""), &body).await.expect(412).rejected(code::REVISION);
+    assert_eq!(refused.json()["detail"], "the service is not registered");
+    let both = Call::post(REGISTER).admin().header("if-match", "*").header("if-none-match", "*");
+    let refused = harness.call(both.json(&body)).await;
+    assert!(refused.status.is_client_error());
 }
 
 #[tokio::test]
@@ -105,7 +98,6 @@ async fn every_change_of_a_service_can_be_guarded() {
 #[tokio::test]
 async fn a_guarded_change_is_made_once_and_answers_its_repeat() {
     let harness = Harness::new();
-    finish_upgrade(&harness);
     harness.register("stock").await;
     let tag = harness.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
     let rotate = |key: &str| {
@@ -119,18 +111,13 @@ async fn a_guarded_change_is_made_once_and_answers_its_repeat() {
 
 #[tokio::test]
 async fn a_guarded_removal() {
-    for finished in [false, true] {
-        let harness = Harness::new();
-        if finished {
-            finish_upgrade(&harness);
-        }
-        harness.register("stock").await;
-        let tag = harness.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
-        let remove = |tag: &str| harness.call(Call::delete(STOCK).admin().header("if-match", tag));
-        remove("\"77\"").await.expect(412).rejected(code::REVISION);
-        remove(&tag).await.expect(204);
-        remove(&tag).await.expect(404).rejected(code::NO_SERVICE);
-        harness.register("stock").await;
-        remove("*").await.expect(204);
-    }
+    let harness = Harness::new();
+    harness.register("stock").await;
+    let tag = harness.call(Call::get(STOCK).admin()).await.expect(200).header("etag").unwrap().to_owned();
+    let remove = |tag: &str| harness.call(Call::delete(STOCK).admin().header("if-match", tag));
+    remove("\"77\"").await.expect(412).rejected(code::REVISION);
+    remove(&tag).await.expect(204);
+    remove(&tag).await.expect(404).rejected(code::NO_SERVICE);
+    harness.register("stock").await;
+    remove("*").await.expect(204);
 }

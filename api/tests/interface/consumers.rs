@@ -184,31 +184,6 @@ async fn bad_fields_are_refused_by_their_names() {
 }
 
 #[tokio::test]
-async fn new_fields_and_calls_are_refused_until_the_upgrade_is_finished() {
-    let harness = Harness::new();
-    harness.register("stock").await;
-    let id =
-        send(&harness, json!({"target_service": "stock", "keep_reply": false, "ordering_key": null})).await;
-    let mut refusals = vec![
-        harness.send("", json!({"target_service": "stock", "ordering_key": "k"})).await,
-        harness.send("", json!({"target_service": "stock", "keep_reply": true})).await,
-        harness.send("?wait=1", json!({"target_service": "stock"})).await,
-        harness.send("?allow_unregistered=true", json!({"topic": "orders"})).await,
-        harness.call(Call::put("/api/v1/topics/orders").admin()).await,
-        harness.call(Call::put("/api/v1/topics/orders/subscriptions/stock").admin()).await,
-    ];
-    let calls = ["ack", "nack", "extend"].map(|call| format!("/api/v1/messages/{id}/{call}"));
-    for path in calls.iter().map(String::as_str).chain([RECEIVE, "/api/v1/messages/ack"]) {
-        refusals.push(harness.call(Call::post(path).admin().json(&json!({}))).await);
-    }
-    for refusal in refusals {
-        let text = refusal.expect(422).text();
-        assert!(text.contains("message-hub cluster upgrade --finish"), "{text}");
-    }
-    assert_eq!(harness.fakes.store.records.lock().len(), 1);
-}
-
-#[tokio::test]
 async fn a_message_that_is_not_pushed_says_who_takes_it() {
     let harness = Harness::with_all_modes(|_| {}).await;
     for (fields, reason) in [

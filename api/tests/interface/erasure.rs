@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, SagaCommand};
 use hub_core::error::code;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::{Fingerprint, Status, Template};
@@ -115,22 +115,12 @@ async fn a_message_that_may_still_be_delivered_is_not_erased() {
 }
 
 #[tokio::test]
-async fn an_erasure_needs_the_admin_scope_and_a_finished_upgrade() {
+async fn an_erasure_needs_the_admin_scope() {
     let harness = harness().await;
     let id = send(&harness, json!({"target_service": "stock"}), Status::Delivered).await;
     let sender = token("shop", &[Scope::MessagesSend, Scope::MessagesRead, Scope::Transactions]);
     for kind in ["messages", "sagas"] {
         harness.call(Call::delete(&format!("/api/v1/{kind}/{id}/content")).token(&sender)).await.expect(403);
-    }
-
-    let old = Harness::new();
-    old.fakes.control.apply(RequestId(Uuid::nil()), Command::FinishUpgrade(Formats::V0_3));
-    let job = json!({"action": "erase", "filter": {"service": "stock"}});
-    for refused in [
-        erase(&old, format!("messages/{id}")).await,
-        old.call(Call::post("/api/v1/messages/jobs").admin().json(&job)).await,
-    ] {
-        assert!(refused.expect(422).text().contains("upgrade --finish"));
     }
 }
 

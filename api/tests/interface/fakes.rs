@@ -502,7 +502,6 @@ impl FakeStore {
 type CommandFilter = fn(&Command) -> bool;
 
 /// The real control machine, applied at once.
-#[derive(Default)]
 pub struct FakeControl {
     machine: Mutex<(u64, Machine)>,
     state: watch::Sender<State>,
@@ -513,6 +512,30 @@ pub struct FakeControl {
     /// Proposals are never answered.
     pub stuck: Mutex<bool>,
     pub barriers: AtomicU64,
+}
+
+/// An empty state that writes the oldest formats with which a node serves.
+pub fn empty_machine() -> Machine {
+    let mut machine = Machine::default();
+    let command = Command::FinishUpgrade(Formats::OLDEST_SERVED);
+    let commands = vec![Submitted { request: RequestId(Uuid::nil()), command }];
+    machine.apply(&Entry { index: 0, term: 1, now: Timestamp::EPOCH, commands });
+    machine
+}
+
+impl Default for FakeControl {
+    fn default() -> Self {
+        let machine = empty_machine();
+        Self {
+            state: watch::Sender::new(machine.view()),
+            machine: Mutex::new((0, machine)),
+            fault: Mutex::default(),
+            faulty: Mutex::default(),
+            read_fault: Mutex::default(),
+            stuck: Mutex::default(),
+            barriers: AtomicU64::default(),
+        }
+    }
 }
 
 impl FakeControl {
@@ -651,7 +674,7 @@ impl ClusterControl for FakeCluster {
             control: group.clone(),
             messages: Some(GroupStatus { leader: None, ..group }),
             nodes: (1..=3).map(node).collect(),
-            formats: Formats::default(),
+            formats: Formats::OLDEST_SERVED,
             keeps_dead_letters: false,
             restore_hold: None,
             store: None,

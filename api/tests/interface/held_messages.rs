@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, DatabaseCommand, DriverStep, Formats, Marker, Reply, TransactionCommand};
+use hub_core::control::{Command, DatabaseCommand, DriverStep, Marker, Reply, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::RequestId;
 use hub_core::message::{HoldKind, Status};
@@ -371,9 +371,7 @@ async fn a_repeated_commit_reports_a_lost_message_before_the_leader_has_noticed_
     let rig = harness().await;
     let marked =
         DatabaseCommand::Marked { previous: None, marker: Marker { writer: Uuid::nil(), sequence: 1 } };
-    for command in [Command::FinishUpgrade(Formats::V0_4), Command::Database(marked)] {
-        assert_eq!(rig.fakes.control.apply(RequestId(Uuid::nil()), command).reply, Reply::Done);
-    }
+    assert_eq!(rig.fakes.control.apply(RequestId(Uuid::nil()), Command::Database(marked)).reply, Reply::Done);
     let (id, messages) = transaction_with_two_messages(&rig).await;
     let commit = async || post(&rig, &at(&id, "/commit"), json!({})).await.json();
 

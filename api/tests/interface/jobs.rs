@@ -1,7 +1,7 @@
 //! Bulk jobs: requests, what they would take, and how they are shown. The work itself is tested where it is done.
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, JobCommand, Reply};
+use hub_core::control::{Command, JobCommand, Reply};
 use hub_core::error::code;
 use hub_core::job::{JobCounts, JobId, JobItem, JobProgress, MAX_RUNNING};
 use hub_core::message::Status;
@@ -14,13 +14,6 @@ use crate::harness::{Call, Harness, token};
 
 const DEAD_LETTERS: &str = "/api/v1/dead-letters/jobs";
 const MESSAGES: &str = "/api/v1/messages/jobs";
-
-/// A cluster that writes the newest formats.
-fn harness() -> Harness {
-    let harness = Harness::new();
-    harness.apply(Command::FinishUpgrade(Formats::V0_2));
-    harness
-}
 
 async fn add_dead_letters(harness: &Harness, service: &str, count: usize) {
     *harness.fakes.store.on_accept.lock() = Some(|record| {
@@ -43,7 +36,7 @@ fn replay(filter: &Value) -> Value {
 
 #[tokio::test]
 async fn a_dry_run_counts_and_shows_the_newest() {
-    let rig = harness();
+    let rig = Harness::new();
     add_dead_letters(&rig, "stock", 12).await;
     add_dead_letters(&rig, "orders", 3).await;
     for (filter, matched) in [
@@ -65,7 +58,7 @@ async fn a_dry_run_counts_and_shows_the_newest() {
 
 #[tokio::test]
 async fn a_dry_run_counts_no_further_than_it_says() {
-    let rig = harness();
+    let rig = Harness::new();
     add_dead_letters(&rig, "stock", 1).await;
     {
         let mut records = rig.fakes.store.records.lock();
@@ -83,7 +76,7 @@ async fn a_dry_run_counts_no_further_than_it_says() {
 
 #[tokio::test]
 async fn a_job_is_begun_shown_and_stopped() {
-    let rig = harness();
+    let rig = Harness::new();
     let order = json!({
         "action": "replay", "filter": {"service": "stock", "http_status": 503}, "rate_per_second": 50,
         "reason": "the database is back",
@@ -150,7 +143,7 @@ async fn a_job_is_begun_shown_and_stopped() {
 
 #[tokio::test]
 async fn jobs_on_messages_are_apart_from_those_on_dead_letters() {
-    let rig = harness();
+    let rig = Harness::new();
     let cancel = json!({"action": "cancel", "filter": {"service": "stock", "status": "retrying"}});
     rig.call(Call::post(MESSAGES).admin().json(&cancel)).await.expect(202);
     let path = format!("{MESSAGES}/1");
@@ -166,7 +159,7 @@ async fn jobs_on_messages_are_apart_from_those_on_dead_letters() {
 
 #[tokio::test]
 async fn a_repeat_with_the_same_key_begins_no_second_job() {
-    let rig = harness();
+    let rig = Harness::new();
     let order = replay(&json!({"service": "stock"}));
     let begin = || Call::post(DEAD_LETTERS).admin().header("idempotency-key", "k").json(&order);
     let first = rig.call(begin()).await.expect(202).json();
@@ -176,7 +169,7 @@ async fn a_repeat_with_the_same_key_begins_no_second_job() {
 
 #[tokio::test]
 async fn wrong_orders_are_refused_with_every_mistake() {
-    let rig = harness();
+    let rig = Harness::new();
     let refused = async |path: &str, order: Value| {
         rig.call(Call::post(path).admin().json(&order)).await.expect(422).pointers()
     };
@@ -193,7 +186,7 @@ async fn wrong_orders_are_refused_with_every_mistake() {
 }
 
 #[tokio::test]
-async fn jobs_need_the_right_and_the_formats_and_room() {
+async fn jobs_need_the_right_and_room() {
     let harness = Harness::new();
     let order = replay(&json!({}));
     let sender = token("shop", &[Scope::MessagesSend, Scope::MessagesRead]);
@@ -203,9 +196,6 @@ async fn jobs_need_the_right_and_the_formats_and_room() {
         .expect(403)
         .rejected(code::SCOPE);
     harness.call(Call::get(DEAD_LETTERS).token(&sender)).await.expect(403).rejected(code::SCOPE);
-    let early = harness.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(422).json();
-    assert!(early["detail"].as_str().unwrap().contains("message-hub cluster upgrade --finish"), "{early}");
-    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     for _ in 0..MAX_RUNNING {
         harness.call(Call::post(DEAD_LETTERS).admin().json(&order)).await.expect(202);
     }

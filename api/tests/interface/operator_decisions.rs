@@ -1,7 +1,6 @@
 //! A service cannot undo an operator's decision, and the audit log shows what it tried.
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats};
 use hub_core::error::code;
 use serde_json::json;
 
@@ -13,9 +12,8 @@ const RESUME: &str = "/api/v1/services/stock/resume";
 const INSTANCE: &str = "/api/v1/services/stock/instances/a";
 const BREAKER: &str = "/api/v1/circuit-breakers/stock";
 
-async fn harness(formats: Formats) -> Harness {
+async fn harness() -> Harness {
     let harness = Harness::new();
-    harness.apply(Command::FinishUpgrade(formats));
     register(&harness).await.expect(201);
     harness
 }
@@ -49,46 +47,41 @@ fn audited(harness: &Harness) -> Vec<String> {
 
 #[tokio::test]
 async fn a_service_cannot_end_an_operators_pause() {
-    for formats in [Formats::V0_2, Formats::V0_3] {
-        let rig = harness(formats).await;
-        rig.call(Call::put(PAUSE).admin()).await.expect(200);
-        let refused = call_as_service(&rig, Call::put(RESUME)).await.expect(403).rejected(code::SCOPE);
-        assert!(refused.header("www-authenticate").unwrap().contains("cluster:admin"));
-        let paused = call_as_service(&rig, Call::put(PAUSE)).await.expect(200).json();
-        assert_eq!(paused["pause"]["by"], "admin");
-        call_as_service(&rig, Call::put(RESUME)).await.expect(403);
-        assert_eq!(rig.read(STOCK).await["paused"], true);
-        let expected =
-            ["service.resume.refused stock", "service.pause stock", "service.resume.refused stock"];
-        assert_eq!(audited(&rig), expected);
-        assert_eq!(rig.call(Call::put(RESUME).admin()).await.expect(200).json()["paused"], false);
-    }
+    let rig = harness().await;
+    rig.call(Call::put(PAUSE).admin()).await.expect(200);
+    let refused = call_as_service(&rig, Call::put(RESUME)).await.expect(403).rejected(code::SCOPE);
+    assert!(refused.header("www-authenticate").unwrap().contains("cluster:admin"));
+    let paused = call_as_service(&rig, Call::put(PAUSE)).await.expect(200).json();
+    assert_eq!(paused["pause"]["by"], "admin");
+    call_as_service(&rig, Call::put(RESUME)).await.expect(403);
+    assert_eq!(rig.read(STOCK).await["paused"], true);
+    let expected = ["service.resume.refused stock", "service.pause stock", "service.resume.refused stock"];
+    assert_eq!(audited(&rig), expected);
+    assert_eq!(rig.call(Call::put(RESUME).admin()).await.expect(200).json()["paused"], false);
 }
 
 #[tokio::test]
 async fn a_service_undoes_its_own_changes_without_a_record() {
-    for formats in [Formats::V0_1, Formats::V0_2, Formats::V0_3] {
-        let rig = harness(formats).await;
-        assert_eq!(call_as_service(&rig, Call::put(PAUSE)).await.expect(200).json()["paused"], true);
-        assert_eq!(call_as_service(&rig, Call::put(RESUME)).await.expect(200).json()["paused"], false);
-        call_as_service(&rig, maintenance(true)).await.expect(200);
-        call_as_service(&rig, maintenance(false)).await.expect(200);
-        for call in [Call::put(PAUSE), Call::delete(STOCK)] {
-            call_as_service(&rig, call.header("if-match", "\"77\"")).await.expect(412);
-        }
-        let rotate = || Call::post(&format!("{STOCK}/secret/rotate")).header("idempotency-key", "k");
-        let secret = call_as_service(&rig, rotate()).await.expect(200).json()["secret"].clone();
-        assert_eq!(call_as_service(&rig, rotate()).await.expect(200).json()["secret"], secret);
-        call_as_service(&rig, Call::delete(INSTANCE)).await.expect(204);
-        call_as_service(&rig, Call::delete(STOCK)).await.expect(204);
-        register(&rig).await.expect(201);
-        assert_eq!(audited(&rig), [""; 0]);
+    let rig = harness().await;
+    assert_eq!(call_as_service(&rig, Call::put(PAUSE)).await.expect(200).json()["paused"], true);
+    assert_eq!(call_as_service(&rig, Call::put(RESUME)).await.expect(200).json()["paused"], false);
+    call_as_service(&rig, maintenance(true)).await.expect(200);
+    call_as_service(&rig, maintenance(false)).await.expect(200);
+    for call in [Call::put(PAUSE), Call::delete(STOCK)] {
+        call_as_service(&rig, call.header("if-match", "\"77\"")).await.expect(412);
     }
+    let rotate = || Call::post(&format!("{STOCK}/secret/rotate")).header("idempotency-key", "k");
+    let secret = call_as_service(&rig, rotate()).await.expect(200).json()["secret"].clone();
+    assert_eq!(call_as_service(&rig, rotate()).await.expect(200).json()["secret"], secret);
+    call_as_service(&rig, Call::delete(INSTANCE)).await.expect(204);
+    call_as_service(&rig, Call::delete(STOCK)).await.expect(204);
+    register(&rig).await.expect(201);
+    assert_eq!(audited(&rig), [""; 0]);
 }
 
 #[tokio::test]
 async fn registering_anew_clears_neither_a_forced_breaker_nor_a_pause() {
-    let rig = harness(Formats::V0_3).await;
+    let rig = harness().await;
     force_open(&rig).await;
     rig.call(Call::put(PAUSE).admin()).await.expect(200);
     call_as_service(&rig, Call::delete(STOCK)).await.expect(204);
@@ -102,17 +95,8 @@ async fn registering_anew_clears_neither_a_forced_breaker_nor_a_pause() {
 }
 
 #[tokio::test]
-async fn a_removal_that_would_lose_a_decision_waits_for_the_upgrade() {
-    let rig = harness(Formats::V0_2).await;
-    force_open(&rig).await;
-    call_as_service(&rig, Call::delete(STOCK)).await.expect(403).rejected(code::SCOPE);
-    assert_eq!(rig.read(BREAKER).await["mode"], "forced_open");
-    assert_eq!(audited(&rig), ["service.remove.refused stock"]);
-}
-
-#[tokio::test]
 async fn an_instance_cannot_leave_an_operators_maintenance() {
-    let rig = harness(Formats::V0_3).await;
+    let rig = harness().await;
     rig.call(maintenance(true).admin()).await.expect(200);
     call_as_service(&rig, maintenance(false)).await.expect(403).rejected(code::SCOPE);
     call_as_service(&rig, Call::delete(INSTANCE)).await.expect(204);
@@ -122,7 +106,7 @@ async fn an_instance_cannot_leave_an_operators_maintenance() {
 
 #[tokio::test]
 async fn a_service_with_an_operators_scope_ends_a_pause_on_the_record() {
-    let rig = harness(Formats::V0_3).await;
+    let rig = harness().await;
     rig.call(Call::put(PAUSE).admin()).await.expect(200);
     rig.call(Call::put(RESUME).token(&token("stock", &[Scope::ClusterAdmin]))).await.expect(200);
     assert_eq!(audited(&rig), ["service.resume stock"]);

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use crate::fakes::NOW_MS;
 use crate::harness::{Call, Harness};
-use crate::participants::finish_upgrade;
 use crate::watches::health;
 use crate::{breakers, transactions};
 
@@ -87,7 +86,6 @@ async fn a_store_that_does_not_answer_is_what_is_wrong() {
 #[tokio::test]
 async fn each_cause_is_named_once_and_the_worst_comes_first() {
     let harness = Harness::new();
-    finish_upgrade(&harness);
     for name in ["stock", "orders", "invoices"] {
         harness.register(name).await;
     }

@@ -69,18 +69,3 @@ async fn a_rotation_takes_an_empty_object_without_a_content_type() {
     harness.register("mail").await;
     harness.call(Call::post(ROTATE).admin().body("{}")).await.expect(200);
 }
-
-#[tokio::test]
-async fn own_secrets_labels_and_content_bodies_wait_for_the_end_of_the_upgrade() {
-    let harness = Harness::new();
-    for (body, pointer) in [
-        (json!({"name": "mail", "signing_secret": FIRST}), "/signing_secret"),
-        (json!({"name": "mail", "label": "shop"}), "/label"),
-        (json!({"name": "mail", "delivery": {"body": "content"}}), "/delivery/body"),
-    ] {
-        assert_eq!(
-            harness.call(Call::post(REGISTER).admin().json(&body)).await.expect(422).pointers(),
-            [pointer]
-        );
-    }
-}

@@ -2,18 +2,13 @@
 //! that others may see.
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, RestoreParams};
-use hub_core::error::code;
+use hub_core::control::RestoreParams;
 use hub_core::time::Timestamp;
 use hub_core::transaction::{BranchEnd, Vote};
 use serde_json::{Value, json};
 
 use crate::harness::{Call, Harness, token};
 use crate::transactions::{ALL, at, begin, ends, harness, post, shop, transaction, votes};
-
-pub fn finish_upgrade(harness: &Harness) {
-    harness.apply(Command::FinishUpgrade(Formats::V0_2));
-}
 
 /// A committed transaction, in which `payment` had rolled back by itself.
 async fn split(harness: &Harness) -> Value {
@@ -36,7 +31,6 @@ async fn split(harness: &Harness) -> Value {
 #[tokio::test]
 async fn a_split_is_told_and_listed_until_it_is_settled() {
     let rig = harness().await;
-    finish_upgrade(&rig);
     let id = split(&rig).await;
     let told = post(&rig, &at(&id, "/commit"), json!({})).await.expect(200).json();
     assert_eq!((&told["outcome"], &told["phase2"]), (&json!("committed"), &json!("split")));
@@ -78,22 +72,8 @@ async fn a_branch_that_does_not_follow_names_the_command_that_helps() {
 }
 
 #[tokio::test]
-async fn before_the_end_of_an_upgrade_nothing_new_is_stored() {
-    let rig = harness().await;
-    let id = split(&rig).await;
-    let settle = Call::post(&at(&id, "/participants/payment/resolve")).admin();
-    let refused = rig.call(settle.json(&json!({"note": "booked by hand"}))).await.expect(409);
-    assert!(refused.rejected(code::BRANCH_NOT_OPEN).text().contains("message-hub cluster upgrade --finish"));
-    let body = json!({"participants": [{"service": "stock", "metadata": {}}]});
-    let refused = post(&rig, ALL, body).await.expect(422);
-    assert_eq!(refused.pointers(), ["/participants/0/metadata"]);
-    assert!(refused.text().contains("message-hub cluster upgrade --finish"));
-}
-
-#[tokio::test]
 async fn a_participant_sees_its_own_part_only() {
     let rig = harness().await;
-    finish_upgrade(&rig);
     let own = |of: &str| json!({"for": of});
     let body = json!({
         "participants": [

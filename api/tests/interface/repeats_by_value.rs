@@ -101,7 +101,6 @@ async fn a_reordered_repeat_gets_the_first_saga_or_transaction() {
 async fn a_saga_or_transaction_from_before_the_upgrade_is_repeated_by_its_bytes() {
     for (path, [body, reordered]) in starts() {
         let harness = Harness::with_stock().await;
-        harness.apply(Command::FinishUpgrade(Formats::V0_5));
         post(&harness, path, &body).await;
         harness.apply(Command::FinishUpgrade(Formats::V0_6));
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{ArchiveRow, Command, Formats, SagaCommand};
+use hub_core::control::{ArchiveRow, Command, SagaCommand};
 use hub_core::error::code;
 use hub_core::id::{MessageId, RequestId, SagaId};
 use hub_core::message::Status;
@@ -96,7 +96,6 @@ async fn a_definition_that_cannot_work_is_refused_with_its_field() {
     }
     post(&harness, &json!("x".repeat(64 << 10))).await.rejected(code::TOO_LARGE);
     assert!(harness.fakes.control.view().sagas.open().is_empty());
-    assert!(post(&Harness::new(), &definition()).await.expect(422).text().contains("upgrade --finish"));
 }
 
 #[tokio::test]
@@ -272,14 +271,4 @@ async fn an_erasure_waits_until_the_end_message_is_stored_and_then_includes_it()
 
     assert_eq!(erase().await["erased"][2], json!(end.id));
     assert!(!format!("{:?}", saga(&harness, id)).contains("secret"));
-}
-
-#[tokio::test]
-async fn an_end_message_is_refused_until_the_upgrade_is_finished() {
-    let harness = Harness::new();
-    harness.apply(Command::FinishUpgrade(Formats::V0_4));
-
-    let refusal = post_with_end(&harness, "stock", json!({"message_type": "t"})).await;
-
-    assert!(refusal.expect(422).text().contains("upgrade --finish"));
 }

@@ -1,6 +1,6 @@
-//! What a service can ask for once the upgrade to version 0.2 is finished, and why it is paused.
+//! What a service can ask for, and why it is paused.
 
-use hub_core::control::{Command, Formats, Gone};
+use hub_core::control::{Command, Gone};
 use hub_core::error::code;
 use hub_core::time::Timestamp;
 use serde_json::json;
@@ -12,22 +12,14 @@ const REGISTER: &str = "/api/v1/services/register";
 const STOCK: &str = "/api/v1/services/stock";
 
 #[tokio::test]
-async fn wishes_are_kept_once_every_node_can_read_them() {
+async fn the_options_of_delivery_retry_and_health_check_are_checked_and_kept() {
     let harness = Harness::new();
-    let wishes = [
-        ("delivery", json!({"idempotency_key": "quoted"}), "/delivery/idempotency_key"),
-        ("retry", json!({"never_on": [409, 501]}), "/retry/never_on"),
-        ("health_check", json!({"headers": {"X-Api-Key": "k"}}), "/health_check/headers"),
-    ];
-    let mut whole = json!({"name": "stock", "url": "http://a.test"});
-    for (part, wish, pointer) in &wishes {
-        let body = json!({"name": "stock", "url": "http://a.test", (*part): wish});
-        let response = harness.call(Call::post(REGISTER).admin().json(&body)).await.expect(422);
-        assert_eq!(response.pointers(), [*pointer]);
-        assert!(response.json().to_string().contains("cluster upgrade --finish"));
-        whole[*part] = wish.clone();
-    }
-    harness.apply(Command::FinishUpgrade(Formats::V0_2));
+    let whole = json!({
+        "name": "stock", "url": "http://a.test",
+        "delivery": {"idempotency_key": "quoted"},
+        "retry": {"never_on": [409, 501]},
+        "health_check": {"headers": {"X-Api-Key": "k"}},
+    });
     harness.call(Call::post(REGISTER).admin().json(&whole)).await.expect(201);
     let shown = harness.read(STOCK).await;
     assert_eq!(shown["delivery"]["idempotency_key"], "quoted");
@@ -50,10 +42,6 @@ async fn a_pause_says_who_asked_for_it_and_why() {
     let harness = Harness::new();
     harness.register("stock").await;
     let pause = || Call::put("/api/v1/services/stock/pause").admin().header("hub-reason", "stocktaking");
-    // Nodes of the previous version could not read the details of a pause.
-    let shown = harness.call(pause()).await.expect(200).json();
-    assert_eq!((&shown["paused"], shown.get("pause")), (&json!(true), None));
-    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     let shown = harness.call(pause()).await.expect(200).json();
     let since = Timestamp::from_millis(NOW_MS).to_string();
     let expected = json!({"reason": "asked", "by": "admin", "comment": "stocktaking", "since": since});
@@ -71,7 +59,6 @@ async fn a_pause_says_who_asked_for_it_and_why() {
 async fn a_service_that_is_gone_says_so_until_it_registers_again() {
     let harness = Harness::new();
     harness.register("stock").await;
-    harness.apply(Command::FinishUpgrade(Formats::V0_2));
     let gone = |as_of| {
         let shown = harness.fakes.control.view().services.values().next().cloned().unwrap();
         let instance = shown.instances.values().next().cloned().unwrap();

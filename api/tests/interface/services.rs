@@ -411,7 +411,7 @@ async fn a_test_message_waits_for_nothing() {
     assert_eq!(sent(), 1, "past the open breaker");
     harness.call(Call::put("/api/v1/services/stock/pause").admin()).await.expect(200);
     let response = test().await.expect(200).json();
-    assert_eq!(response["error"], "deliveries to stock are paused");
+    assert_eq!(response["error"], "admin has paused deliveries to stock");
     assert_eq!((response.get("attempt"), sent()), (None, 1));
     assert!(harness.fakes.store.records.lock().is_empty());
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hub_core::access::Scope;
-use hub_core::control::{Command, DriverStep, Machine, Reply, RestoreParams, TransactionCommand};
+use hub_core::control::{Command, DriverStep, Reply, RestoreParams, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::RequestId;
 use hub_core::port::{Clock, ProposeError, ReadError, StoreError, TransactionStore};
@@ -13,6 +13,7 @@ use hub_core::transaction::{BranchEnd, Status, Transaction, TransactionId, Vote}
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::fakes::empty_machine;
 use crate::harness::{Call, Harness, TestResponse, token};
 
 pub const ALL: &str = "/api/v1/transactions";
@@ -259,7 +260,7 @@ async fn messages_that_had_all_joined_before_are_marked_as_a_repeat() {
 async fn archive(harness: &Harness, ids: &[&Value]) {
     let ended = ids.iter().map(|id| transaction(harness, id)).collect();
     harness.fakes.store.archive(ended, harness.fakes.clock.instant()).await.unwrap();
-    harness.fakes.control.restore(|_| Machine::default());
+    harness.fakes.control.restore(|_| empty_machine());
 }
 
 #[tokio::test]
@@ -313,7 +314,7 @@ async fn a_transaction_that_the_first_version_archived_is_not_found_by_its_key()
     post(&rig, &at(&id, "/rollback"), json!({})).await.expect(200);
     let ended = transaction(&rig, &id);
     rig.fakes.store.archive.lock().insert(ended.id.0, hub_core::control::transaction_to_bytes(&ended));
-    rig.fakes.control.restore(|_| Machine::default());
+    rig.fakes.control.restore(|_| empty_machine());
     let again = call().await.expect(201);
     assert_eq!(again.header("idempotent-replayed"), None);
     assert_ne!(again.json()["id"], id);

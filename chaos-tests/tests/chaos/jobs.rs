@@ -49,11 +49,6 @@ fn a_job_sends_each_letter_once_although_its_leader_dies() -> anyhow::Result<()>
         // The node that dies must not deliver: what it had under way would arrive again.
         cluster.move_control_leader((messages + 1) % 3).await?;
         let other = url(&cluster, (messages + 2) % 3).await?;
-        cluster
-            .client
-            .post(&format!("{other}/api/v1/cluster/upgrade/finish"), &json!({}))
-            .await?
-            .success()?;
         make_dead_letters(&cluster, &other, letters).await?;
         let order = json!({ "action": "replay", "filter": {}, "rate_per_second": rate });
         let target = TARGETS.first().copied().unwrap_or_default();

@@ -107,7 +107,6 @@ impl Demo {
         let clients = clients(cluster)?;
         match demo_topic::create(&client).await {
             Ok(()) => drop(sender.spawn(demo_topic::run(clients.first().unwrap_or(&client).clone()))),
-            // For example, because the upgrade of the data is not finished.
             Err(error @ client::Error::Refused(_)) => {
                 note(&format!("warning: the demo runs without its topic: {error}"))
             }
@@ -188,7 +187,7 @@ impl ServiceView {
         self.tags == [SERVICE] && self.instances.iter().all(|instance| instance.id == INSTANCE)
     }
 
-    /// Whether it is paused because no demo ran. A cluster whose upgrade is not finished does not store the reason.
+    /// Whether it is paused because no demo ran. The formats of 0.1 did not store the reason.
     fn is_parked(&self) -> bool {
         let is_ours = |pause: &Pause| pause.comment.as_deref() == Some(PARKED_REASON);
         self.paused && self.pause.as_ref().is_none_or(is_ours)

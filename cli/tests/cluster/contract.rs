@@ -336,7 +336,6 @@ async fn cluster(api: &Contract, url: &str, node: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Jobs need a finished upgrade.
 async fn jobs(api: &Contract, url: &str, name: &str) -> anyhow::Result<()> {
     let get = Method::GET;
     let post = Method::POST;

@@ -103,7 +103,6 @@ commands! {
     cluster_drain(node) = "cluster drain {}";
     cluster_undrain(node) = "cluster undrain {}";
     config_show() = "config show";
-    cluster_upgrade_finish() = "cluster upgrade --finish";
     cluster_resume() = "cluster resume";
     cluster_finish_upgrade() = "cluster upgrade --finish";
 }

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use hub_core::access::{AccessRule, Scope, check_rule};
-use hub_core::control::{AccessCommand, Command, Formats, Reply};
+use hub_core::control::{AccessCommand, Command, Reply};
 
 use super::no_rule;
 use crate::extract::{Params, read_body, reject_preconditions, service_name};
@@ -51,7 +51,6 @@ pub(super) async fn put(
 
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let rule: AccessRule = json::deserialize(&body.bytes)?;
-    hub.require_formats_for_call(Formats::V0_4).await?;
 
     let state = hub.read_control(true, hub.deadline()).await?;
     let errors = check_rule(&rule, state.services.get(&name).is_some_and(|service| !service.is_topic()));
@@ -121,7 +120,6 @@ pub(super) async fn delete(
     let name = service_name(&name)?;
     reach.require(&name)?;
     change.require_path_only(&hub, params, body).await?;
-    hub.require_formats_for_call(Formats::V0_4).await?;
 
     let work = async {
         let command = Command::Access(AccessCommand::DeleteRule { name: name.clone() });

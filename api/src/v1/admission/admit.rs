@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use hub_core::access::{Denial, Scope, enforce};
 use hub_core::control;
-use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::ServiceName;
 use hub_core::message::{Draft, IdempotencyKey, Message, MessageContext, NewMessage};
@@ -216,17 +215,6 @@ impl<'a> Admission<'a> {
             .check_allowing_expired(&options.limits, entry, self.caller.0.service.as_ref())
             .map_err(Problem::fields)?;
         self.caller.require_sender(&message.sender)?;
-        if let Some((pointer, formats)) = newest_field(&message, is_publication)
-            && cache.state.formats < formats
-        {
-            self.refresh(cache).await?;
-            if cache.state.formats < formats {
-                return Err(Problem::fields(vec![FieldError::invalid(
-                    pointer,
-                    formats.upgrade_required_message(),
-                )]));
-            }
-        }
 
         // Subscriptions can filter by the correlation id.
         if let Some(id) = context.correlation_id.as_deref().or(self.trace.correlation_id.as_deref()) {
@@ -459,21 +447,6 @@ fn prepare_wait(draft: &mut Draft, scope: CommitScope) {
         draft.errors.push(FieldError::invalid("/transaction_id", detail));
     } else if scope == CommitScope::Hold {
         draft.errors.push(FieldError::invalid("/check", detail));
-    }
-}
-
-/// The field that needs the newest formats, unless those of version 0.2 can store all.
-fn newest_field(message: &NewMessage, is_publication: bool) -> Option<(&'static str, Formats)> {
-    if message.tenant().is_some() {
-        Some(("/tenant", Formats::V0_5))
-    } else if is_publication {
-        Some(("/topic", Formats::V0_3))
-    } else if message.ordering_key.is_some() {
-        Some(("/ordering_key", Formats::V0_3))
-    } else if message.keeps_reply() {
-        Some(("/keep_reply", Formats::V0_3))
-    } else {
-        None
     }
 }
 

@@ -179,7 +179,6 @@ pub(super) async fn resume(
     change.require_path_only(&hub, params, body).await?;
     let deadline = hub.deadline();
     let state = hub.read_control(true, deadline).await?;
-    // A cluster that needs no resuming may have nodes of an earlier version, which cannot read the command.
     let resumed = state.restore_hold.is_some();
     let data_loss_acknowledged = !resumed && state.database.loss.is_some();
     if resumed {
@@ -199,7 +198,8 @@ pub(super) async fn resume(
 /// Finish an upgrade
 ///
 /// The nodes then also write formats that only their new version can read, so no node can go back to the previous version.
-/// Until then, every node can. Has no effect if the upgrade is already finished.
+/// A cluster that has kept all dead letters since version 0.1 begins to delete old ones seven days later.
+/// Has no effect if the upgrade is already finished.
 #[utoipa::path(
     post,
     path = "/api/v1/cluster/upgrade/finish",
@@ -226,7 +226,7 @@ pub(super) async fn finish(
         let detail = format!("upgrade these nodes to {since} or newer, or remove them: {}", old.join(", "));
         return Err(Problem::new(code::OLD_NODES, detail));
     }
-    if state.formats < newest {
+    if !state.is_upgrade_finished() {
         // An older node could not read the command, so it is not even proposed while there is one.
         let work = change.propose(&hub, Command::FinishUpgrade(newest), deadline);
         change.audited(&hub, "cluster.finish_upgrade", "cluster", work).await?;

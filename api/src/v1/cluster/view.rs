@@ -69,20 +69,29 @@ impl From<StoreStatus> for StoreView {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct UpgradeView {
     /// The oldest version that a node may run. It can read everything that is written.
-    #[schema(value_type = String, example = "0.2.0")]
+    #[schema(value_type = String, example = "0.5.0")]
     pub oldest_version: &'static str,
     /// The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
-    #[schema(value_type = String, example = "0.3.0")]
+    #[schema(value_type = String, example = "0.6.0")]
     pub next_oldest_version: &'static str,
     /// Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are none.
     pub outdated_nodes: Vec<u64>,
+    /// Present while a cluster that began with version 0.1 keeps all dead letters. Finishing the upgrade ends
+    /// that, even if the two versions are the same.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_dead_letters: bool,
 }
 
 impl UpgradeView {
     /// The view of a cluster without an upgrade to finish.
     pub(super) const fn finished(formats: Formats) -> Self {
         let version = formats.min_version();
-        Self { oldest_version: version, next_oldest_version: version, outdated_nodes: Vec::new() }
+        Self {
+            oldest_version: version,
+            next_oldest_version: version,
+            outdated_nodes: Vec::new(),
+            keeps_dead_letters: false,
+        }
     }
 
     fn of(status: &ClusterStatus) -> Self {
@@ -92,6 +101,7 @@ impl UpgradeView {
             oldest_version: status.formats.min_version(),
             next_oldest_version: next.min_version(),
             outdated_nodes: outdated.map(|node| node.id.0).collect(),
+            keeps_dead_letters: status.keeps_dead_letters,
         }
     }
 }

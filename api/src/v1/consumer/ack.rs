@@ -7,7 +7,6 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use hub_core::control::Formats;
 use hub_core::delivery::Ack;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
@@ -84,7 +83,7 @@ pub(super) async fn ack(
     params: Params,
     body: Body,
 ) -> Result<Json<LeaseView>, Problem> {
-    admit_call(&hub, &change.caller, params).await?;
+    admit_call(&change.caller, params)?;
     let message = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_REPLY_BYTES + MAX_BODY_BYTES).await?;
     let AttemptAck { attempt, reply, reply_dropped } = json::read_valid(&body.bytes, |reader| AttemptAck {
@@ -134,7 +133,7 @@ pub(super) async fn ack_batch(
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    admit_call(&hub, &change.caller, params).await?;
+    admit_call(&change.caller, params)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let AckBatchInput { ids, attempts } = json::read_valid(&body.bytes, AckBatchInput::read)?;
     let mut attempts = attempts.into_iter().flatten().map(NonZeroU32::get);
@@ -152,15 +151,8 @@ pub(super) async fn ack_batch(
 async fn ack_all(
     hub: &Hub,
     change: &ChangeRequest,
-    mut acks: Vec<Ack>,
+    acks: Vec<Ack>,
 ) -> Result<Vec<Result<LeaseView, Problem>>, Problem> {
-    if hub.view.current().formats < Formats::V0_4 {
-        for ack in &mut acks {
-            ack.attempt = None;
-            ack.reply_dropped = false;
-        }
-    }
-
     let deadline = hub.deadline();
     let ids: Vec<MessageId> = acks.iter().map(|ack| ack.message).collect();
     // The target of a message never changes, so this node must catch up only if it lacks one.

@@ -52,7 +52,7 @@ pub(super) async fn list(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Json<CheckBackList>, Problem> {
-    admit_call(&hub, &caller, params).await?;
+    admit_call(&caller, params)?;
     let sender = service_name(&name)?;
     if !caller.0.may_consume(&sender) {
         return Err(Problem::new(code::FOREIGN_SERVICE, format!("only {sender} can list its check-backs")));

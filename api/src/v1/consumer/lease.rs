@@ -52,7 +52,7 @@ pub(super) async fn nack(
     params: Params,
     body: Body,
 ) -> Result<Json<LeaseView>, Problem> {
-    admit_call(&hub, &change.caller, params).await?;
+    admit_call(&change.caller, params)?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let NackInput { attempt, delay_seconds, reject, reason } = json::read_valid(&body.bytes, read_nack)?;
@@ -106,7 +106,7 @@ pub(super) async fn release(
     params: Params,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    admit_call(&hub, &change.caller, params).await?;
+    admit_call(&change.caller, params)?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let ReleaseInput { attempt } =
@@ -143,7 +143,7 @@ pub(super) async fn extend(
     params: Params,
     body: Body,
 ) -> Result<Json<LeaseView>, Problem> {
-    admit_call(&hub, &change.caller, params).await?;
+    admit_call(&change.caller, params)?;
     let id = message_id(&id)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
     let ExtendInput { attempt, seconds } = json::read_valid(&body.bytes, |reader| ExtendInput {

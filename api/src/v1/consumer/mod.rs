@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hub_core::access::Scope;
-use hub_core::control::Formats;
 use hub_core::id::MessageId;
 use hub_core::message::Summary;
 use hub_core::port::Consistency;
@@ -39,11 +38,10 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(check_backs::list))
 }
 
-/// Checks what all these calls have in common: the scope, an empty query, and that the cluster can store leases.
-async fn admit_call(hub: &Hub, caller: &Caller, params: Params) -> Result<(), Problem> {
+/// Checks what all these calls have in common: the scope, and an empty query.
+fn admit_call(caller: &Caller, params: Params) -> Result<(), Problem> {
     caller.require_any(&[Scope::MessagesReceive, Scope::MessagesAdmin])?;
-    params.finish()?;
-    hub.require_formats_for_call(Formats::V0_3).await
+    params.finish()
 }
 
 async fn read_summaries(

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use hub_core::control::{Command, Formats};
+use hub_core::control::Command;
 use hub_core::error::code;
 use hub_core::id::{RequestId, ServiceName};
 use hub_core::message::{Message, SagaExtras};
@@ -60,7 +60,7 @@ pub(super) async fn receive(
     params: Params,
     body: Body,
 ) -> Result<Response, Problem> {
-    admit_call(&hub, &change.caller, params).await?;
+    admit_call(&change.caller, params)?;
     let target = service_name(&name)?;
     change.caller.require_consumer(&target)?;
     let body = read_optional_body(&hub, &change.headers, body, MAX_BODY_BYTES).await?;
@@ -101,10 +101,6 @@ pub(super) async fn receive(
 
 /// Brings retries forward for a consumer that has just started.
 async fn expedite_nacked(hub: &Hub, service: &ServiceName) {
-    if hub.view.current().formats < Formats::V0_5 {
-        return;
-    }
-
     // A repeat does no harm, so the command needs no request id.
     let command = Command::ExpediteRetries { service: service.clone(), retries: RetryScope::Nacked };
     let deadline = hub.clock.instant() + EXPEDITE_TIMEOUT;

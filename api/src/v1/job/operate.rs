@@ -118,14 +118,6 @@ async fn begin(
     if is_dry {
         return preview(hub, &change.caller, &spec).await;
     }
-    let field = if spec.selector.tenant.is_some() {
-        "/filter/tenant"
-    } else if spec.selector.has_exact_cause() {
-        "/filter"
-    } else {
-        "/action"
-    };
-    hub.require_formats(spec.formats(), field, hub.deadline()).await?;
     change.reason.clone_from(&spec.reason);
     let action = audit_action(spec.action);
     let target = audit_target(&spec);

@@ -1,6 +1,5 @@
 //! Ties a message that is sent again to its original: `?resends` and `?replaces`.
 
-use hub_core::control::Formats;
 use hub_core::error::{FieldError, code};
 use hub_core::id::MessageId;
 use hub_core::message::{Derivation, Message, NewMessage, Record};
@@ -76,7 +75,6 @@ impl OriginalMessage {
         }
 
         if let Self::Replaced(id) = self {
-            hub.require_formats_for_call(Formats::V0_4).await?;
             if record.is_expired_head(hub.clock.now()) {
                 let detail = "the original has expired, and its ordering key has gone on: a correction would arrive out of order";
                 return Err(Problem::new(code::MESSAGE_CONFLICT, detail).message_id(id));

@@ -297,7 +297,7 @@ async fn limited_by(hub: &Hub, record: &Record, state: &control::State) -> Optio
     } else {
         hub.stats.bottleneck(target)
     };
-    Some(LimitedBy::new(bottleneck?, state.services.get(target)?, state))
+    Some(LimitedBy::new(bottleneck?, state.services.get(target)?))
 }
 
 /// Caches a final message, since clients often ask for it again. It is not cached for longer than the store keeps it.

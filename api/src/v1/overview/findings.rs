@@ -443,7 +443,7 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
 fn backlog_finding(inputs: &Inputs<'_>, service: &Service, backlog: &Backlog, wait: Duration) -> Finding {
     let name = &service.name;
     if let Some(bottleneck) = inputs.bottlenecks.get(name) {
-        let LimitedBy { explanation, action, .. } = LimitedBy::new(*bottleneck, service, inputs.state);
+        let LimitedBy { explanation, action, .. } = LimitedBy::new(*bottleneck, service);
         let finding = Finding::new("backlog", Severity::Warning, explanation, &action);
         return finding.service(name, backlog.depth, Some(inputs.now.minus(wait)));
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use hub_core::control::Formats;
 use hub_core::error::FieldError;
 use hub_core::id::{ServiceName, StepName};
 use hub_core::message::{Fingerprint, MessageInput, Template, check_tenant};
@@ -129,7 +128,6 @@ impl<'a> SagaInput<'a> {
         admission.caller.require_sender(&sender)?;
         if let Some(tenant) = &self.tenant {
             check_tenant(tenant).map_err(|detail| bad_field("/tenant", detail))?;
-            admission.hub.require_formats(Formats::V0_5, "/tenant", admission.deadline).await?;
         }
 
         let mut steps = Vec::new();
@@ -226,7 +224,6 @@ impl SagaEndInput<'_> {
         errors: &mut Vec<FieldError>,
     ) -> Result<Option<Template>, Problem> {
         let Admission { hub, deadline, .. } = *admission;
-        hub.require_formats(Formats::V0_5, "/on_end", deadline).await?;
         if hub.target(sender, deadline).await?.is_none_or(|service| service.is_topic()) {
             let detail = format!("goes to the sender, but no service {sender} is registered");
             errors.push(FieldError::invalid("/on_end", detail));

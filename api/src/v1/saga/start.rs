@@ -9,7 +9,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, SagaCommand};
+use hub_core::control::{Command, SagaCommand};
 use hub_core::id::{SagaId, ServiceName};
 use hub_core::message::Priority;
 use hub_core::saga::{MAX_DEFINITION_BYTES, RETENTION, Refused};
@@ -78,7 +78,6 @@ pub(super) async fn start(
     let hashed = without_tenants(&body.bytes);
     let formats = hub.view.with(|state| state.formats);
     let key = key.map(|key| (Arc::from(key), RequestHash::new(&hashed, fingerprint).to_store(formats)));
-    hub.require_formats_for_call(Formats::V0_3).await?;
     hub.shed(ShedClass::of(Priority::default()))?;
     let long_poll = LongPoll::begin(&hub, &caller, half_close, wait)?;
 

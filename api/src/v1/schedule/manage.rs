@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, Reply, ScheduleChange, ScheduleCommand};
+use hub_core::control::{Command, Reply, ScheduleChange, ScheduleCommand};
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_core::schedule::{MAX_MESSAGE_BYTES, Refused, Schedule};
 
@@ -70,7 +70,6 @@ pub(super) async fn put(
     reject_preconditions(&change.headers)?;
     let body = read_body(&hub, &change.headers, body, MAX_BODY_BYTES, false).await?;
     let input = ScheduleInput::parse(&body.bytes)?;
-    hub.require_formats_for_call(Formats::V0_3).await?;
     let state = hub.read_control(true, hub.deadline()).await?;
     let old = state.schedule_to_change(&name, only_sender(caller)?)?;
 
@@ -224,7 +223,6 @@ async fn admit_call(
 ) -> Result<ScheduleName, Problem> {
     change.caller.require_any(&SENDERS)?;
     change.require_path_only(hub, params, body).await?;
-    hub.require_formats_for_call(Formats::V0_3).await?;
     schedule_name(name)
 }
 

@@ -168,9 +168,7 @@ impl Snapshot {
             failing: severity.is_some(),
             severity,
             unpolled_since: service.and_then(|service| self.polls.unpolled_since(service, &backlog?, wait?)),
-            limited_by: bottleneck
-                .zip(service)
-                .map(|(limit, service)| LimitedBy::new(*limit, service, &self.state)),
+            limited_by: bottleneck.zip(service).map(|(limit, service)| LimitedBy::new(*limit, service)),
             outbox: self.outboxes.get(name).map(|outbox| OutboxView::new(name, &outbox, self.coverage.end)),
             traffic: self.traffic(&counts.total),
             backlog: backlog.map(|backlog| backlog.depth),

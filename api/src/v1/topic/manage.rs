@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, Refusal, Registration, TopicCommand};
+use hub_core::control::{Command, Refusal, Registration, TopicCommand};
 use hub_core::error::code;
 use hub_core::registry::DeliveryMode;
 use hub_types::topic::{TopicInput, TopicView};
@@ -71,7 +71,7 @@ pub(super) async fn create(
     }
 
     // The check cannot see the messages that are still on their way to the store.
-    let publications_only = !force && hub.view.with(|state| state.formats >= Formats::V0_4);
+    let publications_only = !force;
     let registration = Registration::new(topic, DeliveryMode::Topic, generate_secret(&hub));
     let registration = Registration { label: label.map(Arc::from), publications_only, ..registration };
     let changed =

@@ -7,7 +7,7 @@ mod subscription;
 
 use std::sync::Arc;
 
-use hub_core::control::{Command, Formats, Refusal};
+use hub_core::control::{Command, Refusal};
 use hub_core::id::ServiceName;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -36,7 +36,6 @@ async fn propose(
     resource: String,
     command: Command,
 ) -> Result<ChangeResult, Problem> {
-    hub.require_formats_for_call(Formats::V0_3).await?;
     let work = change.propose(hub, command, hub.deadline());
     change.audited(hub, action, resource, work).await
 }

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, Reply, TopicCommand};
+use hub_core::control::{Command, Reply, TopicCommand};
 use hub_core::id::ServiceName;
 use hub_core::port::SubscriptionId;
 use hub_core::registry::check_subscription;
@@ -104,7 +104,6 @@ async fn subscribe_since(
     mut view: SubscriptionView,
 ) -> Result<Response, Problem> {
     change.caller.require_any(&[Scope::TopicsManage, Scope::ClusterAdmin])?;
-    hub.require_formats(Formats::V0_4, "/since", hub.deadline()).await?;
 
     let state = hub.read_control(true, hub.deadline()).await?;
     view.history_since = backfill::missing_history(hub, &state, &id.topic, request.since);

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, TransactionCommand};
+use hub_core::control::{Command, TransactionCommand};
 use hub_core::error::code;
 use hub_core::id::BranchId;
 use hub_core::port::Consistency;
@@ -69,7 +69,6 @@ pub(super) async fn resolve(
         let deadline = hub.deadline();
         let mut found = find(&hub, id, Consistency::Stale, deadline).await?;
         if !found.archived {
-            require_resolve_support(&hub, &found.transaction, &branch, deadline).await?;
             let command = TransactionCommand::Resolve {
                 id,
                 branch: branch.clone(),
@@ -85,25 +84,6 @@ pub(super) async fn resolve(
         Ok(found.respond(&hub, Json(shown)))
     };
     change.audited(&hub, "transaction.resolve", format!("{id}/{branch}"), work).await
-}
-
-/// Nodes of the first version cannot settle a participant that decided by itself.
-async fn require_resolve_support(
-    hub: &Hub,
-    transaction: &Transaction,
-    id: &BranchId,
-    deadline: Instant,
-) -> Result<(), Problem> {
-    let is_late =
-        transaction.branch(id).is_some_and(|branch| matches!(branch.end, BranchEnd::Heuristic { .. }));
-    if is_late && !hub.writes_formats(Formats::V0_2, deadline).await? {
-        let detail = format!(
-            "settling a branch that had decided by itself {}",
-            Formats::V0_2.upgrade_required_message()
-        );
-        return Err(Problem::new(code::BRANCH_NOT_OPEN, detail));
-    }
-    Ok(())
 }
 
 /// Whether it was already resolved with the same note: then the repeat succeeds.

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use hub_core::access::Scope;
-use hub_core::control::{Formats, State};
+use hub_core::control::State;
 use hub_core::error::{FieldError, code};
 use hub_core::id::{BranchId, NameError, ServiceName};
 use hub_core::json::{RootKind, scan};
@@ -148,8 +148,8 @@ fn participant(
     Some(ParticipantOrNameInput::Participant(input))
 }
 
-/// Reports every participant that cannot be called, or that needs a format that the cluster does not write yet. If this node
-/// does not know a participant, it reads the registry afresh, once.
+/// Reports every participant that cannot be called. If this node does not know a participant, it reads the
+/// registry afresh, once.
 pub(super) async fn check_participants(
     hub: &Hub,
     caller: &Caller,
@@ -163,21 +163,7 @@ pub(super) async fn check_participants(
     if !unfit(&hub.view.current()).is_empty() {
         errors.extend(unfit(&hub.read_control(true, deadline).await?));
     }
-    check_enlisting(hub, caller, participants, errors).await?;
-
-    let with_metadata = participants.iter().filter(|(_, who)| who.metadata.is_some());
-    let too_early: Vec<FieldError> = with_metadata
-        .map(|(index, _)| {
-            FieldError::invalid(
-                format!("/participants/{index}/metadata"),
-                Formats::V0_2.upgrade_required_message(),
-            )
-        })
-        .collect();
-    if !too_early.is_empty() && !hub.writes_formats(Formats::V0_2, deadline).await? {
-        errors.extend(too_early);
-    }
-    Ok(())
+    check_enlisting(hub, caller, participants, errors).await
 }
 
 fn check_participant(state: &State, index: usize, who: &Participant) -> Option<FieldError> {
