@@ -1,5 +1,7 @@
 //! This version beside the last release, both as real processes.
 
 mod files;
+mod from_0_1;
+mod harness;
 mod rolling;
 mod snapshots;

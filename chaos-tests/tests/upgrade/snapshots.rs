@@ -4,11 +4,11 @@ use hub_chaos_tests::absence::{Absence, small_log};
 use hub_chaos_tests::test_dir::TestDir;
 use hub_chaos_tests::{program, scenario};
 
-use crate::rolling::released_cluster;
+use crate::harness::{Founder, released_cluster};
 
 /// Nodes of the released version, one of which is down.
 async fn released_absence(dir: &TestDir) -> anyhow::Result<Absence> {
-    Absence::begin(released_cluster(dir, &small_log()).await?).await
+    Absence::begin(released_cluster(dir, Founder::LastRelease, &small_log()).await?).await
 }
 
 #[test]
