@@ -2,6 +2,7 @@
 
 mod collections;
 mod constraints;
+mod line_breaks;
 mod problems;
 mod successes;
 mod webhooks;
@@ -94,7 +95,7 @@ fn the_served_document_is_up_to_date() {
     }
 
     VERSION_PLACEHOLDER.clone_into(&mut document.info.version);
-    let fresh = document.to_pretty_json().unwrap() + "\n";
+    let fresh = line_breaks::join_in_document(&document.to_pretty_json().unwrap());
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("openapi.json");
     if std::env::var_os(UPDATE).is_some() {
         fs::write(&kept, &fresh).unwrap();
