@@ -1,7 +1,7 @@
 //! The fields and parameters that have a fixed set of values. Each set is a schema of the OpenAPI document, which a field names
 //! in `value_type`. The sets of shared bodies are in `hub_types`.
 
-use hub_core::{job, outlier, port, registry, saga, schedule, transaction};
+use hub_core::{job, outlier, port, saga, schedule, transaction};
 pub use hub_types::enums::*;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
@@ -109,12 +109,6 @@ schemas! {
     /// The result of a check.
     CheckStatus = all!(port::CheckStatus: Ok, Degraded, Failing);
 
-    /// How a service gets its messages, or that it is a topic.
-    ServiceMode = all!(registry::DeliveryMode: Push, Pull, Topic);
-
-    /// Why deliveries to a service are paused.
-    PauseReason = all!(registry::PauseCause: Asked, Gone);
-
     /// Why an instance gets no calls for a while.
     RestReason = all!(outlier::CooldownCause: Throttled, HubFault);
 
@@ -130,7 +124,7 @@ schemas! {
 
 #[cfg(test)]
 mod tests {
-    use hub_core::{delivery, message};
+    use hub_core::{delivery, message, registry};
 
     use super::*;
 
@@ -142,6 +136,8 @@ mod tests {
         assert_eq!(KeyOrdering::WORDS, all!(registry::KeyOrdering: SkipDeadLetters, Strict));
         assert_eq!(BodyFormat::WORDS, all!(registry::BodyFormat: Envelope, Content));
         assert_eq!(KeyForm::WORDS, all!(registry::KeyFormat: Bare, Quoted));
+        assert_eq!(ServiceMode::WORDS, all!(registry::DeliveryMode: Push, Pull, Topic));
+        assert_eq!(PauseReason::WORDS, all!(registry::PauseCause: Asked, Gone));
         assert_eq!(JobAction::WORDS, all!(job::Action: Replay, Discard, Cancel, Resend, Erase, Backfill));
         assert_eq!(
             AttemptOutcome::WORDS,

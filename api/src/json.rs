@@ -1,7 +1,9 @@
 //! Reading JSON bodies: parsed once, errors reported by their pointers, embedded values kept as text.
 
+mod merge_patch;
 mod shape;
 
+pub use merge_patch::merge_patch;
 pub use shape::{Fields, Shape, first_items, shape_of};
 
 use std::borrow::Cow;
@@ -15,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 
-use self::shape::{MAX_FIELDS, as_str, type_name};
+use self::shape::{MAX_FIELDS, as_str, is_null, type_name};
 use crate::problem::Problem;
 
 /// The body as text.
@@ -192,7 +194,7 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
 
     /// Takes a value as text; null counts as absent.
     pub fn value(&mut self, name: &str) -> Option<&'a RawValue> {
-        self.raw(name).filter(|value| value.get() != "null")
+        self.raw(name).filter(|value| !is_null(value))
     }
 
     /// Takes a string.
@@ -241,19 +243,36 @@ impl<'a, 'p, 'e> Reader<'a, 'p, 'e> {
         found
     }
 
-    /// Takes an object whose values are strings, in its order; duplicate names are reported.
-    pub fn pairs(&mut self, name: &str) -> Option<Vec<(String, String)>> {
-        self.object(name, |inner| {
-            let fields = std::mem::take(&mut inner.fields);
-            let mut pairs = Vec::with_capacity(fields.len());
-            for (key, value) in fields {
-                match as_str(value) {
-                    Some(text) => pairs.push((key.into_owned(), text.into_owned())),
-                    None => inner.wrong_type(&key, "a string", value),
-                }
+    /// Takes all fields that are left, which must be strings, in their order.
+    pub fn take_pairs(&mut self) -> Vec<(String, String)> {
+        let mut pairs = Vec::with_capacity(self.fields.len());
+        for (key, value) in std::mem::take(&mut self.fields) {
+            match as_str(value) {
+                Some(text) => pairs.push((key.into_owned(), text.into_owned())),
+                None => self.wrong_type(&key, "a string", value),
             }
-            pairs
-        })
+        }
+        pairs
+    }
+
+    /// Takes the fields that are null, and returns their names.
+    pub fn take_nulls(&mut self) -> Vec<String> {
+        self.fields.extract_if(.., |(_, value)| is_null(value)).map(|(name, _)| name.into_owned()).collect()
+    }
+
+    /// The names of the fields that are null, here and as `OUTER.INNER` one level below. Takes none.
+    #[must_use]
+    pub fn nulls(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (outer, value) in &self.fields {
+            if is_null(value) {
+                names.push(outer.to_string());
+            } else if let Shape::Object(fields) = shape_of(value) {
+                let nulls = fields.iter().filter(|(_, value)| is_null(value));
+                names.extend(nulls.map(|(inner, _)| format!("{outer}.{inner}")));
+            }
+        }
+        names
     }
 
     /// Takes an object whose values are arrays of at most `max` strings.

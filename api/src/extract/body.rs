@@ -169,7 +169,10 @@ fn media_type(headers: &HeaderMap, allow_ndjson: bool) -> Result<MediaType, Prob
         !name.trim().eq_ignore_ascii_case("charset")
             || value.trim().trim_matches('"').eq_ignore_ascii_case("utf-8")
     });
-    if charset_fits && essence.eq_ignore_ascii_case("application/json") {
+    let is_json = ["application/json", "application/merge-patch+json"]
+        .iter()
+        .any(|json| essence.eq_ignore_ascii_case(json));
+    if charset_fits && is_json {
         Ok(MediaType::Json)
     } else if charset_fits && allow_ndjson && essence.eq_ignore_ascii_case("application/x-ndjson") {
         Ok(MediaType::Ndjson)

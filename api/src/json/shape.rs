@@ -154,6 +154,10 @@ pub(super) fn as_str(value: &RawValue) -> Option<Cow<'_, str>> {
     }
 }
 
+pub(super) fn is_null(value: &RawValue) -> bool {
+    value.get() == "null"
+}
+
 /// The readable name of a value's type.
 pub(super) fn type_name(value: &RawValue) -> &'static str {
     match value.get().as_bytes().first() {

@@ -155,6 +155,10 @@ fn operation_spec(operation: &str) -> Option<OperationSpec> {
         "discardDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE]),
         "replayDeadLetter" => (Some(SENDERS_AND_TARGETS), &[NO_BODY, STORE_WRITE, MESSAGE, &[code::EXPIRED]]),
         "registerService" => (Some(OWNERS), &[BODY, CONTROL, CONTROL_WRITE, REGISTRATION]),
+        "patchService" => (
+            Some(OWNERS),
+            &[BODY, CONTROL, CONTROL_WRITE, GUARDED, &[code::BREAKER_CONFIG, code::BRANCHES_OPEN]],
+        ),
         "deregisterService" => (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, STORE, GUARDED, REMOVAL]),
         "pauseService" | "resumeService" => (Some(OWNERS), &[NO_BODY, CONTROL, CONTROL_WRITE, GUARDED]),
         "deregisterInstance" => (Some(OWNERS), &[NO_BODY, CONTROL_WRITE, GUARDED, &[code::NO_INSTANCE]]),

@@ -78,7 +78,7 @@ const OTHERS: &str = "
     getStats getTopic getTopicAccess getTransactionOutcome groupDeadLetters health heartbeatInstance liftRevocation
     listAccessRules listAudit listBlockedKeys listServiceFlows listBreakerEvents listBreakers listDeadLetterJobs listMessageJobs
     listRevocations listSagas listServiceHealth listServiceStats listServices listTopics listTransactions livez metrics
-    nackMessage observeBreaker pauseService pauseTransactions putServiceAccess putTopicAccess readyz registerService
+    nackMessage observeBreaker patchService pauseService pauseTransactions putServiceAccess putTopicAccess readyz registerService
     releaseLease removeNode renewTransaction reportRelay resetBreaker resolveBranch resumeCluster resumeService resumeTransactions
     retryService revokeTokens rollBackTransaction rotateServiceSecret setBreakerAuto setInstanceMaintenance signIn signOut
     stopDeadLetterJob stopMessageJob transferLeader undrainNode unsubscribe watchBreakers watchServices";

@@ -62,6 +62,7 @@ mod schema;
 mod server;
 mod service_options;
 mod services;
+mod setting_owners;
 mod stats;
 mod target_reasons;
 mod teams;

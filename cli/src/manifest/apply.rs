@@ -5,7 +5,7 @@ use std::path::Path;
 
 use hub_core::id::{ScheduleName, ServiceName};
 use hub_devtools::pluralize;
-use message_hub_client::{Call, Client, Error};
+use message_hub_client::{Call, Client, Error, push_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -123,19 +123,18 @@ async fn preview(
     let mut fields = entry.settings.clone();
     fields.insert("name".to_owned(), json!(name));
     fields.extend(label.map(|label| ("label".to_owned(), label.into())));
-    // A registration without any setting would keep those that were removed from the file.
-    fields.entry("tags").or_insert_with(|| json!([]));
-    // The hub keeps these two unless a registration names them.
-    for (setting, kept, default) in [("mode", "pull", "push"), ("ordering", "strict", "skip_dead_letters")] {
-        if registry.services.get(name).is_some_and(|old| old.has(&format!("/delivery/{setting}"), kept))
-            && let Value::Object(delivery) = fields.entry("delivery").or_insert_with(|| json!({}))
-        {
-            delivery.entry(setting).or_insert_with(|| default.into());
-        }
+    if !registry.records_owners {
+        name_what_registrations_keep(&mut fields, registry.services.get(name));
     }
     let body = Value::from(fields).to_string();
 
-    let response = client.send(Call::post(format!("{REGISTER}?dry_run=true")).json(body.clone())).await?;
+    let mut path = REGISTER.to_owned();
+    if registry.records_owners {
+        push_query(&mut path, "manifest", "true");
+    }
+    let registration = Call::post(&path).json(body.clone());
+    push_query(&mut path, "dry_run", "true");
+    let response = client.send(Call::post(path).json(body)).await?;
     let RegistrationResult { mut service, warnings } = response.json()?;
     for warning in warnings {
         output::note(&format!("warning: services.{name}: {warning}"));
@@ -147,7 +146,21 @@ async fn preview(
         // Instances that came or went since the registry was read are no change of this file.
         service.instances.clone_from(&old.instances);
     }
-    Ok(DesiredService { registration: Call::post(REGISTER).json(body), service })
+    Ok(DesiredService { registration, service })
+}
+
+/// Makes a plain registration reset all that was removed from the file.
+fn name_what_registrations_keep(fields: &mut Fields, old: Option<&RegisteredService>) {
+    // Without any setting, it would keep all.
+    fields.entry("tags").or_insert_with(|| json!([]));
+
+    for (setting, kept, default) in [("mode", "pull", "push"), ("ordering", "strict", "skip_dead_letters")] {
+        if old.is_some_and(|old| old.has(&format!("/delivery/{setting}"), kept))
+            && let Value::Object(delivery) = fields.entry("delivery").or_insert_with(|| json!({}))
+        {
+            delivery.entry(setting).or_insert_with(|| default.into());
+        }
+    }
 }
 
 async fn preview_schedule(

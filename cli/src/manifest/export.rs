@@ -50,6 +50,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 pub(super) fn leave_out_inexact(manifest: &mut Manifest, registry: &Registry) -> Result<(), Failure> {
     let mut left_out = Vec::new();
     for (name, _) in registry.services.iter().filter(|(_, service)| service.is_inexact) {
+        manifest.owners.remove(name);
         left_out.extend(manifest.services.remove(name).map(|_| format!("the service {name}")));
     }
     for (name, _) in registry.schedules.iter().filter(|(_, schedule)| schedule.is_inexact) {
@@ -73,13 +74,16 @@ pub(super) fn to_manifest(registry: &Registry, label: Option<String>) -> Manifes
     let mut manifest =
         Manifest { topics: topics.map(|(name, _)| name.clone()).collect(), ..Manifest::default() };
     for (name, service) in registry.services.iter().filter(|(_, service)| is_selected(&service.label)) {
-        let mut settings = service.settings(registry);
+        let mut settings = service.exported_settings(registry);
         secrets::hide(&mut settings);
         // Instances that send heartbeats register themselves.
         if !service.instances.is_empty() && !service.has("/health_check/kind", "ttl") {
             settings.insert("instances".to_owned(), json!(service.instances));
         }
         manifest.services.insert(name.clone(), ServiceEntry { settings, ..ServiceEntry::default() });
+        if !service.owners.is_empty() {
+            manifest.owners.insert(name.clone(), service.owners.clone());
+        }
     }
     for (topic, subscription) in registry.subscriptions().filter(|(_, one)| is_selected(&one.label)) {
         if let Some(entry) = manifest.services.get_mut(&subscription.service) {

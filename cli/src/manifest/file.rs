@@ -31,6 +31,9 @@ pub(super) struct Manifest {
     /// By the name of the service or the topic, which may belong to another file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) access: BTreeMap<ServiceName, AccessRule>,
+    /// Who has set each setting of each service. Only an export has this, and `apply` ignores it.
+    #[serde(rename = "x-owners", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) owners: BTreeMap<ServiceName, BTreeMap<String, String>>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -67,7 +70,7 @@ impl Manifest {
 
     /// Adds a further document of the same file.
     fn add(&mut self, document: Self) -> Result<(), String> {
-        let Self { label, topics, services, schedules, access } = document;
+        let Self { label, topics, services, schedules, access, owners: _ } = document;
         if let (Some(first), Some(second)) = (&self.label, &label)
             && first != second
         {

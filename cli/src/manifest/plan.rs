@@ -323,12 +323,21 @@ fn upsert_service(desired: &DesiredService, registry: &Registry) -> Option<Plann
                 .map(|instance| Call::delete(format!("/api/v1/services/{name}/instances/{}", instance.id))),
         );
     }
-    let old = old.map(|old| comparable(old, registry));
-    upsert(ResourceKind::Service, name, old.as_ref(), &comparable(new, registry), calls)
+    let before = old.map(|old| comparable(old, Some(new), registry));
+    upsert(ResourceKind::Service, name, before.as_ref(), &comparable(new, old, registry), calls)
 }
 
-fn comparable(service: &RegisteredService, registry: &Registry) -> Value {
+/// What a difference between `service` and `other` can show.
+fn comparable(service: &RegisteredService, other: Option<&RegisteredService>, registry: &Registry) -> Value {
     let mut fields = service.settings(registry);
+
+    // The file must be applied, too, if it only takes a setting over, or changes a value that is overridden.
+    let has_same_value = |name: &str| other.is_some_and(|other| other.value(name) == service.value(name));
+    for (name, owner) in service.owners.iter().filter(|(name, _)| has_same_value(name)) {
+        fields.insert(format!("owners.{name}"), json!(owner));
+    }
+    fields.insert("overridden".to_owned(), service.value("overridden.manifest").clone());
+
     fields.insert("label".to_owned(), json!(service.label));
     for instance in &service.instances {
         let text = format!("{} (weight {})", instance.url, instance.weight);

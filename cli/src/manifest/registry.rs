@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use hub_core::access::AccessRule;
 use hub_core::canonical_json::canonical;
-use hub_core::delivery::RetryPolicy;
 use hub_core::error::code;
 use hub_core::id::{ScheduleName, ServiceName};
-use hub_core::registry::{DeliverySettings, HealthCheck, Service};
+use hub_core::registry::{Service, default_settings};
+use hub_types::enums::SettingOwner;
+use hub_types::service_settings::Setting;
+use hub_types::service_view::ServicePage;
 use message_hub_client::{Call, Client, Error};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,7 +28,8 @@ pub(super) struct Registry {
     pub(super) topics: BTreeMap<ServiceName, RegisteredTopic>,
     pub(super) schedules: BTreeMap<ScheduleName, RegisteredSchedule>,
     pub(super) access: BTreeMap<ServiceName, AccessRule>,
-    /// Versions before 0.5 do not say it.
+    /// Whether settings have owners. Until then, a manifest is a registration like any other.
+    pub(super) records_owners: bool,
     default_max_concurrency: Option<u16>,
 }
 
@@ -36,6 +39,9 @@ pub(super) struct RegisteredService {
     pub(super) label: Option<String>,
     pub(super) revision: u64,
     pub(super) instances: Vec<RegisteredInstance>,
+    /// By the name of the setting.
+    #[serde(default)]
+    pub(super) owners: BTreeMap<String, String>,
     /// See [`read_entries`].
     #[serde(default)]
     pub(super) is_inexact: bool,
@@ -80,11 +86,6 @@ pub(super) struct RegisteredSchedule {
     /// Its settings and its state.
     #[serde(flatten)]
     fields: Value,
-}
-
-#[derive(Deserialize)]
-struct ServiceDefaults {
-    default_max_concurrency: Option<u16>,
 }
 
 impl RegisteredSchedule {
@@ -133,17 +134,12 @@ impl Registry {
             };
         let schedules = schedules.into_iter().map(|schedule| (schedule.name.clone(), schedule)).collect();
 
-        let access = match read_rules(client).await {
-            // Version 0.3 has no rules.
-            Err(Error::Refused(problem)) if problem.code == code::NO_ROUTE.to_string() => BTreeMap::new(),
-            read => read?,
-        };
-
-        let page: ServiceDefaults = client.send(Call::get("/api/v1/services?limit=1")).await?.json()?;
+        let page: ServicePage = client.send(Call::get("/api/v1/services?limit=1")).await?.json()?;
         Ok(Self {
             schedules,
-            access,
-            default_max_concurrency: page.default_max_concurrency,
+            access: read_rules(client).await?,
+            records_owners: page.records_owners,
+            default_max_concurrency: Some(page.default_max_concurrency),
             ..Self::new(services, topics)
         })
     }
@@ -176,30 +172,31 @@ impl RegisteredService {
 
     /// The settings that differ from their defaults, as a registration takes them.
     pub(super) fn settings(&self, registry: &Registry) -> Fields {
-        let mut delivery = json!(DeliverySettings::default());
-        if let Some(default) = registry.default_max_concurrency {
-            delivery["max_concurrency"] = default.into();
-        }
-        delivery["headers"] = json!({});
-        let mut health_check = json!(HealthCheck::default());
-        health_check["kind"] = "none".into();
-        let defaults = [
-            ("delivery", delivery),
-            ("health_check", health_check),
-            ("retry", json!(RetryPolicy::default())),
-            ("transactions", json!({ "path": Service::TRANSACTIONS_PATH })),
-            ("message_types", json!([])),
-            ("tags", json!([])),
-            ("breaker", Value::Null),
-            ("metadata", Value::Null),
-            ("version", Value::Null),
-        ];
-        let mut settings = differing(&self.fields, defaults);
+        let mut defaults = default_settings(registry.default_max_concurrency);
+        defaults.transactions.path = Some(Service::TRANSACTIONS_PATH.to_owned());
+        let defaults = json!(defaults);
+        let sections = Setting::ALL.iter().filter_map(|setting| setting.name().split('.').next());
+
+        let mut settings = differing(&self.fields, sections.map(|name| (name, defaults[name].clone())));
         // Without a kind, the hub takes the other fields as those of an `http` check.
         if let Some(Value::Object(check)) = settings.get_mut("health_check") {
             check.entry("kind").or_insert_with(|| "none".into());
         }
         settings
+    }
+
+    /// The same with the defaults that a manifest has named: without them, it would give those settings up.
+    pub(super) fn exported_settings(&self, registry: &Registry) -> Fields {
+        let mut settings = Value::from(self.settings(registry));
+        for (name, _) in self.owners.iter().filter(|(_, owner)| *owner == SettingOwner::Manifest.as_str()) {
+            *name.split('.').fold(&mut settings, |object, key| &mut object[key]) = self.value(name).clone();
+        }
+        settings.as_object().cloned().unwrap_or_default()
+    }
+
+    /// The value of a setting such as `retry.cap_ms`.
+    pub(super) fn value(&self, name: &str) -> &Value {
+        name.split('.').fold(&self.fields, |object, key| &object[key])
     }
 }
 
@@ -208,7 +205,8 @@ impl RegisteredService {
 async fn read_entries<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
     let parse = |item: Box<RawValue>| {
         let mut entry = output::parse(item.get().as_bytes())?;
-        for pointer in ["/metadata", "/message/content", "/message/metadata"] {
+        for pointer in ["/metadata", "/overridden/manifest/metadata", "/message/content", "/message/metadata"]
+        {
             let Some(field) = entry.pointer_mut(pointer) else { continue };
             let Some(text) = field.as_str() else { continue };
             match serde_json::from_str::<Value>(text) {
@@ -222,7 +220,7 @@ async fn read_entries<T: DeserializeOwned>(client: &Client, path: &str) -> Resul
 }
 
 /// Those of the named fields that differ from their defaults.
-fn differing<const N: usize>(fields: &Value, defaults: [(&str, Value); N]) -> Fields {
+fn differing<'a>(fields: &Value, defaults: impl IntoIterator<Item = (&'a str, Value)>) -> Fields {
     defaults
         .into_iter()
         .filter_map(|(name, default)| Some((name.to_owned(), without_defaults(fields.get(name)?, &default)?)))

@@ -63,6 +63,7 @@ pub(super) fn hide(settings: &mut Fields) {
 
 /// The value of a field such as `retry.cap_ms`, unless it is that of a header.
 pub(super) fn shown(field: &str, value: &Value) -> Value {
+    let field = field.strip_prefix("overridden.").unwrap_or(field);
     let is_header =
         field.split_once(".headers.").is_some_and(|(section, _)| HEADER_SECTIONS.contains(&section));
     if is_header { HIDDEN.into() } else { value.clone() }

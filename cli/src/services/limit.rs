@@ -1,13 +1,14 @@
-//! `services limit`: changes the limits on the deliveries to a service. Unlike `register`, it keeps every other setting.
+//! `services limit`: changes the limits on the deliveries to a service, and keeps every other setting.
 
 use clap::ArgGroup;
 use clap_complete::ArgValueCompleter;
 use hub_core::id::ServiceName;
+use hub_types::service::RegistrationInput;
+use hub_types::service_settings::SettingsPatch;
 use message_hub_client::{Call, Client};
-use serde_json::{Value, json};
 
 use super::existing::ExistingService;
-use super::register::{MAX_CONFLICT_RETRIES, is_revision_conflict, note_warnings};
+use super::register::note_warnings;
 use super::{BASE, service_path};
 use crate::{Failure, Output, completers, output};
 
@@ -35,29 +36,23 @@ impl Limit {
     }
 
     pub(super) async fn run(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let mut tries = 1..MAX_CONFLICT_RETRIES;
-        let response = loop {
-            let before = ExistingService::parse(&client.send(self.read_call()).await?)?;
-            if before.service["delivery"]["mode"] == "topic" {
-                return Err(Failure::Usage(format!(
-                    "{} is a topic: set the limits of its subscribers",
-                    self.name
-                )));
-            }
-            let body =
-                before.merge(&self.registration(&before.service).to_string()).map_err(Failure::failed)?;
+        let before = ExistingService::parse(client.send(self.read_call()).await?)?;
+        if before.view.delivery.mode == "topic" {
+            return Err(Failure::Usage(format!(
+                "{} is a topic: set the limits of its subscribers",
+                self.name
+            )));
+        }
 
-            match client
-                .send(Call::post(format!("{BASE}/register")).json(body).if_match(before.revision()))
-                .await
-            {
-                Err(error) if is_revision_conflict(&error) && tries.next().is_some() => {}
-                response => break response?,
-            }
-        };
-
+        let response = client.send(self.change_call(&before)?).await?;
         let registered = output::parse(&response.body)?;
         note_warnings(&registered);
+        if !before.takes_patches() {
+            output::note(
+                "warning: the next registration with settings resets these limits. To make them last, finish the \
+                 upgrade, and set them again",
+            );
+        }
         if !output.is_table() {
             return output.raw(&response.body);
         }
@@ -72,19 +67,19 @@ impl Limit {
         Ok(())
     }
 
-    /// The settings that `register` would reset, with the new limits.
-    fn registration(&self, service: &Value) -> Value {
-        let mut registration = json!({ "name": self.name });
-        for field in ["delivery", "health_check", "message_types", "tags"] {
-            registration[field] = service[field].clone();
+    fn change_call(&self, before: &ExistingService) -> Result<Call, Failure> {
+        let mut patch = SettingsPatch::default();
+        patch.set.delivery.max_concurrency = self.max_concurrency;
+        // Unlike `null`, 0 also lifts the rate of a manifest or a registration.
+        patch.set.delivery.rate_per_second = if self.no_rate { Some(0) } else { self.rate };
+        if before.takes_patches() {
+            return Ok(Call::patch(service_path(&self.name, "")).json(patch.to_json().to_string()));
         }
 
-        if let Some(count) = self.max_concurrency {
-            registration["delivery"]["max_concurrency"] = count.into();
-        }
-        if self.rate.is_some() || self.no_rate {
-            registration["delivery"]["rate_per_second"] = self.rate.into();
-        }
-        registration
+        let settings = before.patched(&patch)?;
+        let input =
+            RegistrationInput { name: self.name.to_string(), settings, ..RegistrationInput::default() };
+        let body = serde_json::to_string(&input).map_err(Failure::failed)?;
+        Ok(Call::post(format!("{BASE}/register")).json(body).if_match(Some(before.view.revision)))
     }
 }

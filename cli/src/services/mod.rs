@@ -16,6 +16,7 @@ mod deregister;
 mod existing;
 mod health;
 mod limit;
+mod owners;
 mod probe;
 mod register;
 mod secret;
@@ -51,8 +52,10 @@ enum Command {
     /// Remove a service, or one instance of it.
     #[command(aliases = ["remove", "delete"])]
     Deregister(deregister::Deregister),
-    /// Change the limits on deliveries to a service; its other settings stay.
+    /// Change the limits on deliveries to a service; they override those of registrations and manifests.
     Limit(limit::Limit),
+    /// Give back settings that an operator has set, such as limits; those of a manifest or a registration apply again.
+    Unset(owners::Unset),
     /// Stop deliveries to a service; its messages wait.
     Pause(ActionArgs),
     /// Deliver to a paused service again.
@@ -242,6 +245,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let mut service = output::parse(&response.body)?;
             health::mark_unchecked(&mut service);
             output::print_item(&service, ITEM)?;
+            owners::print_owned(&service)?;
             output::print_list(&service, "/instances", INSTANCES)
         }
         Command::Get(_) => output.raw(&response.body),
@@ -256,6 +260,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Command::Backlog(service) => show_backlog(&client, output, &service.name, &response.body).await,
         Command::BlockedKeys(service) => show_blocked_keys(output, &service.name, &response.body),
         Command::Flows(_) => show_flows(output, &response.body),
+        Command::Unset(unset) => unset.show(output, &response),
         Command::Secret(secret) => secret.show(output, &response),
         Command::Deregister(removal) => {
             output::note(&removal.summary());
@@ -324,6 +329,7 @@ fn build_call(command: &Command) -> Result<Call, Failure> {
         Command::Watch(watched) => Call::get(watched.list_watch().path),
         Command::Get(service) => Call::get(service_path(&service.name, "")),
         Command::Limit(limit) => limit.read_call(),
+        Command::Unset(unset) => unset.call(),
         Command::Deregister(removal) => removal.call(),
         Command::Pause(change) => change.call("pause"),
         Command::Resume(change) => change.call("resume"),
@@ -458,6 +464,7 @@ mod tests {
             (vec!["deregister", "a", "--instance", "i-1"], "DELETE /api/v1/services/a/instances/i-1"),
             (vec!["remove", "a", "--yes"], "DELETE /api/v1/services/a"),
             (vec!["delete", "a"], "DELETE /api/v1/services/a"),
+            (vec!["unset", "a", "tags"], "PATCH /api/v1/services/a"),
             (vec!["pause", "a"], "PUT /api/v1/services/a/pause"),
             (vec!["retry", "a"], "POST /api/v1/services/a/retry"),
             (vec!["resume", "a"], "PUT /api/v1/services/a/resume"),

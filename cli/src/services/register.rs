@@ -1,16 +1,15 @@
 //! `services register`: makes the registration from the arguments, and says what to do after it.
 
-use hub_core::error::code;
 use hub_core::id::ServiceName;
-use hub_core::registry::TargetUrl;
-use message_hub_client::{
-    Answer, Call, Client, DeliveryInput, DeliveryMode, Error, HealthCheckInput, HealthCheckKind,
-    InstanceInput, KeyOrdering, RegistrationInput,
-};
-use serde_json::Value;
+use hub_core::registry::{HealthCheck, TargetUrl, needs_push};
+use hub_types::enums::{DeliveryMode, HealthCheckKind, KeyOrdering};
+use hub_types::service::{InstanceInput, RegistrationInput};
+use hub_types::service_settings::{DeliveryInput, HealthCheckInput, ServiceSettings, Setting, SettingsPatch};
+use message_hub_client::{Answer, Call, Client};
+use serde_json::{Value, json};
 use url::Url;
 
-use super::existing::{ExistingService, instances};
+use super::existing::ExistingService;
 use super::health::mark_unchecked;
 use super::{BASE, INSTANCES};
 use crate::arg_parsers::{self, Addresses, json_text, one_of, saturate};
@@ -74,8 +73,18 @@ pub(super) struct Register {
     if_match: Option<u64>,
 }
 
-/// How often to begin again if somebody else changes the service at the same time. Its health changes count, too.
-pub(super) const MAX_CONFLICT_RETRIES: u32 = 10;
+/// The settings that go back to their defaults if the command has other settings, but leaves their option out.
+const RESET_IF_LEFT_OUT: [Setting; 9] = [
+    Setting::Path,
+    Setting::Timeout,
+    Setting::MaxConcurrency,
+    Setting::Rate,
+    Setting::CheckKind,
+    Setting::CheckPath,
+    Setting::CheckInterval,
+    Setting::MessageTypes,
+    Setting::Tags,
+];
 
 /// Prints the warnings in the response to a registration.
 pub(super) fn note_warnings(registered: &Value) {
@@ -90,15 +99,20 @@ impl Register {
         let body = self.body()?;
         // The hub says what is wrong with a body that cannot be read.
         let requested = output::parse(body.as_bytes()).unwrap_or_default();
-        let (before, response) = self.send(client, &body, &requested).await?;
+        let before = ExistingService::read(client, requested["name"].as_str().unwrap_or_default()).await?;
+        let call = match &before {
+            Some(before) if self.file.is_none() => self.change_call(before)?,
+            _ => self.call_with_body("", body),
+        };
+
+        let response = client.send(call).await?;
         let registered = output::parse(&response.body)?;
         show(output, &response, &registered)?;
         note_warnings(&registered);
-        let before = before.as_ref();
-        let service = registered.get("service").unwrap_or(&Value::Null);
-        let reset = before
-            .filter(|_| self.preserves_settings(&requested))
-            .map(|before| before.reset_settings(&requested, service));
+
+        let before = before.map(|before| before.to_json()).transpose()?;
+        let service = &registered["service"];
+        let reset = before.as_ref().map(|before| reset_settings(&self.settings(), before, service));
         if let Some(reset) = reset.filter(|reset| !reset.is_empty()) {
             output::note(&format!(
                 "back at the default, since the command leaves it out: {}. To keep such a setting, give it, too",
@@ -106,59 +120,59 @@ impl Register {
             ));
         }
         if output.is_table() {
-            let added = before
-                .and_then(|before| added_instance_notice(&before.service, service, &addresses(&requested)));
+            let added =
+                before.and_then(|before| added_instance_notice(&before, service, &addresses(&requested)));
             let steps = [destinations(&requested, service), added, next_step(&registered)];
             steps.iter().flatten().for_each(|step| output::note(step));
         }
         Ok(())
     }
 
-    /// Sends the registration. Returns the service as it was before, too.
-    async fn send(
-        &self,
-        client: &Client,
-        body: &str,
-        requested: &Value,
-    ) -> Result<(Option<ExistingService>, Answer), Failure> {
-        let name = requested.get("name").and_then(Value::as_str).unwrap_or_default();
-        let mut tries = 1..MAX_CONFLICT_RETRIES;
-        loop {
-            let before = ExistingService::read(client, name).await?;
-            let body = match &before {
-                Some(before) if self.file.is_none() => before.merge_instances(requested.clone()).to_string(),
-                _ => body.to_owned(),
-            };
-
-            let kept = before.as_ref().filter(|_| self.preserves_settings(requested));
-            let call = match kept {
-                Some(before) => {
-                    let body = before.merge(&body).map_err(Failure::failed)?;
-                    self.call_with_body(body).if_match(self.if_match.or_else(|| before.revision()))
-                }
-                None => self.call_with_body(body),
-            };
-            let may_repeat = kept.is_some() && self.if_match.is_none();
-            match client.send(call).await {
-                Err(error) if may_repeat && is_revision_conflict(&error) && tries.next().is_some() => {}
-                response => return Ok((before, response?)),
-            }
-        }
-    }
-
-    /// Whether the service keeps what the command has no option for. With addresses only, the hub itself keeps all settings.
-    fn preserves_settings(&self, requested: &Value) -> bool {
-        let is_setting = |field: &String| !matches!(field.as_str(), "name" | "instances");
-        self.file.is_none() && requested.as_object().is_some_and(|fields| fields.keys().any(is_setting))
-    }
-
     /// The call that registers a new service.
     pub(super) fn call(&self) -> Result<Call, Failure> {
-        Ok(self.call_with_body(self.body()?))
+        Ok(self.call_with_body("", self.body()?))
     }
 
-    fn call_with_body(&self, body: String) -> Call {
-        Call::post(format!("{BASE}/register")).json(body).if_match(self.if_match)
+    /// The call that changes a service, and keeps the settings for which the command has no option.
+    fn change_call(&self, before: &ExistingService) -> Result<Call, Failure> {
+        let mut input = self.input();
+        input.instances.iter_mut().for_each(|instance| before.complete(instance));
+        // With addresses only, the hub keeps all settings. It refuses the name of a topic in any case.
+        if input.settings == ServiceSettings::default() || before.view.delivery.mode == "topic" {
+            return Ok(self.call_with_body("", json!(input).to_string()));
+        }
+
+        let patch = self.patch(before);
+        if before.takes_patches() {
+            let mut body = patch.to_json();
+            body["name"] = json!(input.name);
+            body["instances"] = json!(input.instances);
+            return Ok(self.call_with_body("?merge=true", body.to_string()));
+        }
+
+        input.settings = before.patched(&patch)?;
+        let body = serde_json::to_string(&input).map_err(Failure::failed)?;
+        Ok(self.call_with_body("", body).if_match(self.if_match.or(Some(before.view.revision))))
+    }
+
+    fn patch(&self, ExistingService { view, .. }: &ExistingService) -> SettingsPatch {
+        let set = self.settings();
+        let mut unset = Vec::from(RESET_IF_LEFT_OUT);
+
+        if self.mode == Some(DeliveryMode::Pull) {
+            unset.extend(Setting::ALL.iter().copied().filter(|setting| needs_push(*setting)));
+        }
+        // A check must end before the next one begins.
+        let interval_s = set.health_check.interval_s.unwrap_or_else(|| HealthCheck::default().interval_s);
+        if view.health_check.timeout_s > interval_s {
+            unset.push(Setting::CheckTimeout);
+        }
+
+        SettingsPatch { unset: unset.into_iter().filter(|setting| !set.has(*setting)).collect(), set }
+    }
+
+    fn call_with_body(&self, query: &str, body: String) -> Call {
+        Call::post(format!("{BASE}/register{query}")).json(body).if_match(self.if_match)
     }
 
     fn body(&self) -> Result<String, Failure> {
@@ -166,54 +180,76 @@ impl Register {
             let source = if file == "-" { file.clone() } else { format!("@{file}") };
             return Ok(json_text("--file", &source)?.get().to_owned());
         }
+        serde_json::to_string(&self.input()).map_err(Failure::failed)
+    }
 
+    fn input(&self) -> RegistrationInput {
         let instance = |url: &Url| InstanceInput { url: url.to_string(), ..InstanceInput::default() };
-        let list = |given: &[String]| arg_parsers::split_list(given).into_iter().map(String::from).collect();
-        let input = RegistrationInput {
+
+        RegistrationInput {
             name: self.name.as_ref().map(ToString::to_string).unwrap_or_default(),
             instances: Addresses::all(&self.addresses).iter().map(instance).collect(),
-            delivery: self.delivery(),
-            health_check: self.health_check(),
-            message_types: list(&self.types),
-            tags: list(&self.tags),
+            settings: self.settings(),
             ..RegistrationInput::default()
-        };
-        serde_json::to_string(&input).map_err(Failure::failed)
+        }
     }
 
-    fn delivery(&self) -> Option<DeliveryInput> {
-        let input = DeliveryInput {
-            mode: self.mode,
-            ordering: self.ordering,
-            path: self.path.clone(),
-            timeout_ms: self.attempt_timeout.map(|seconds| saturate(seconds.saturating_mul(1000))),
-            max_concurrency: self.max_concurrency,
-            rate_per_second: self.rate,
-            ..DeliveryInput::default()
+    fn settings(&self) -> ServiceSettings {
+        let list = |given: &[String]| {
+            let items: Vec<_> = arg_parsers::split_list(given).into_iter().map(String::from).collect();
+            (!items.is_empty()).then_some(items)
         };
-        (input != DeliveryInput::default()).then_some(input)
-    }
-
-    fn health_check(&self) -> Option<HealthCheckInput> {
         let kinds = [
             (HealthCheckKind::Http, self.health_path.is_some()),
             (HealthCheckKind::Tcp, self.health_tcp),
             (HealthCheckKind::Ttl, self.health_ttl),
         ];
-        let (kind, _) = kinds.into_iter().find(|(_, is_chosen)| *is_chosen)?;
 
-        Some(HealthCheckInput {
-            kind: Some(kind),
-            path: self.health_path.clone(),
-            interval_s: self.health_interval.map(saturate),
-            ..HealthCheckInput::default()
-        })
+        ServiceSettings {
+            delivery: DeliveryInput {
+                mode: self.mode,
+                ordering: self.ordering,
+                path: self.path.clone(),
+                timeout_ms: self.attempt_timeout.map(|seconds| saturate(seconds.saturating_mul(1000))),
+                max_concurrency: self.max_concurrency,
+                rate_per_second: self.rate,
+                ..DeliveryInput::default()
+            },
+            health_check: HealthCheckInput {
+                kind: kinds.into_iter().find_map(|(kind, is_chosen)| is_chosen.then_some(kind)),
+                path: self.health_path.clone(),
+                interval_s: self.health_interval.map(saturate),
+                ..HealthCheckInput::default()
+            },
+            message_types: list(&self.types),
+            tags: list(&self.tags),
+            ..ServiceSettings::default()
+        }
     }
 }
 
-/// Whether the service has changed since it was read.
-pub(super) fn is_revision_conflict(error: &Error) -> bool {
-    error.problem().is_some_and(|problem| problem.code == code::REVISION.to_string())
+/// The settings that are back at their defaults because `given` leaves them out, and what they were.
+fn reset_settings(given: &ServiceSettings, before: &Value, now: &Value) -> Vec<String> {
+    if *given == ServiceSettings::default() {
+        return Vec::new();
+    }
+
+    // A check of another kind has another path, or none.
+    let is_left_out = |setting: &Setting| match setting {
+        Setting::CheckPath => !given.has(Setting::CheckKind),
+        _ => !given.has(*setting),
+    };
+    let describe = |setting: Setting| {
+        let pointer = setting.pointer();
+        let was = before.pointer(&pointer).filter(|was| Some(*was) != now.pointer(&pointer))?;
+        Some(format!("{setting} (it was {was})"))
+    };
+    RESET_IF_LEFT_OUT.into_iter().filter(is_left_out).filter_map(describe).collect()
+}
+
+/// The instances of a service or a registration.
+fn instances(service: &Value) -> &[Value] {
+    service.get("instances").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Shows the service as it is registered now.
@@ -283,8 +319,6 @@ fn next_step(registered: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::testing::arguments;
 
@@ -306,6 +340,23 @@ mod tests {
         }
         assert!(parsed(&["--health-tcp", "--health-ttl"]).is_err(), "a service has one check");
         assert!(parsed(&["--health-interval", "30s"]).is_err(), "there is no check to repeat");
+    }
+
+    #[test]
+    fn what_is_reset_is_named_with_its_old_value() {
+        let before = json!({
+            "delivery": {"path": "/in", "timeout_ms": 10000, "rate_per_second": 50},
+            "health_check": {"kind": "http", "path": "/up", "interval_s": 60}, "tags": ["x"],
+        });
+        let now = json!({
+            "delivery": {"path": "/messages", "timeout_ms": 10000},
+            "health_check": {"kind": "tcp", "path": "/health", "interval_s": 60}, "tags": ["y"],
+        });
+        let reset = |options: &[&str]| reset_settings(&parsed(options).unwrap().settings(), &before, &now);
+
+        let with_check = reset(&["--health-tcp", "--health-interval", "60s", "--tag", "y"]);
+        assert_eq!(with_check, ["delivery.path (it was \"/in\")", "delivery.rate_per_second (it was 50)"]);
+        assert!(reset(&["--tag", "y"]).contains(&"health_check.kind (it was \"http\")".to_owned()));
     }
 
     #[test]

@@ -29,6 +29,7 @@ mod replicas;
 mod sagas;
 #[path = "../../../api/tests/interface/schema.rs"]
 mod schema;
+mod setting_owners;
 mod settings;
 mod sign_in;
 mod startup_errors;

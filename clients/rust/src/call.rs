@@ -53,6 +53,12 @@ impl Call {
         Self::new(Method::PUT, path)
     }
 
+    /// A call that changes a part of something.
+    #[must_use]
+    pub fn patch(path: impl Into<String>) -> Self {
+        Self::new(Method::PATCH, path)
+    }
+
     /// A call that removes something.
     #[must_use]
     pub fn delete(path: impl Into<String>) -> Self {

@@ -10,6 +10,7 @@ mod error;
 mod messages;
 mod options;
 mod problem;
+mod registration;
 pub mod source;
 mod transaction;
 
@@ -39,10 +40,8 @@ pub use hub_types::message_input::{CheckInput, MessageInput};
 pub use hub_types::relay::{RelayReportInput, RelayReportView};
 pub use hub_types::resend::{ResendError, ResendKind};
 pub use hub_types::resolve::{ResolveInput, SagaResolveInput};
-pub use hub_types::service::{
-    DeliveryInput, Headers, HealthCheckInput, InstanceInput, MaintenanceInput, RegistrationInput, RetryInput,
-    SecretInput, TransactionsInput,
-};
+pub use hub_types::service::{InstanceInput, MaintenanceInput, SecretInput};
+pub use hub_types::service_settings::{Headers, TransactionsInput};
 pub use hub_types::time::Timestamp;
 pub use hub_types::topic::{
     BackfillPreview, BackfillView, SubscribeInput, SubscriptionInput, SubscriptionView, TopicInput,
@@ -51,4 +50,5 @@ pub use hub_types::topic::{
 pub use messages::{MessageError, Messages};
 pub use options::Options;
 pub use problem::{FieldProblem, Problem, VoteProblem};
+pub use registration::{DeliveryInput, HealthCheckInput, RegistrationInput, RetryInput};
 pub use transaction::{NewParticipant, NewTransaction, TRANSACTIONS};

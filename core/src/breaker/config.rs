@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hub_types::breaker::{BreakerInput, BreakerSettings};
 use serde::{Deserialize, Serialize};
 
 use crate::error::FieldError;
@@ -46,7 +47,60 @@ impl Default for Config {
     }
 }
 
+impl From<Config> for BreakerSettings {
+    fn from(config: Config) -> Self {
+        Self {
+            reset_timeout_s: config.reset_timeout_s,
+            failure_threshold: config.failure_threshold,
+            window_s: config.window_s,
+            min_calls: config.min_calls,
+            failure_rate: f64::from(config.failure_permille) / 1_000.0,
+            slow_ms: config.slow_ms,
+            slow_rate: f64::from(config.slow_permille) / 1_000.0,
+            success_threshold: config.success_threshold,
+            max_open_s: config.max_open_s,
+        }
+    }
+}
+
+impl From<Config> for BreakerInput {
+    fn from(config: Config) -> Self {
+        let rate = |permille: u16| f64::from(permille) / 1_000.0;
+
+        Self {
+            reset_timeout_s: Some(config.reset_timeout_s),
+            failure_threshold: Some(config.failure_threshold),
+            window_s: Some(config.window_s),
+            min_calls: Some(config.min_calls),
+            failure_rate: Some(rate(config.failure_permille)),
+            slow_ms: config.slow_ms,
+            slow_rate: Some(rate(config.slow_permille)),
+            success_threshold: Some(config.success_threshold),
+            max_open_s: Some(config.max_open_s),
+        }
+    }
+}
+
 impl Config {
+    /// These settings, with those that `input` names in their place.
+    #[must_use]
+    pub fn with(self, input: &BreakerInput) -> Self {
+        // A cast of a float stays within the bounds of the integer.
+        let permille = |rate: f64| (rate * 1_000.0).round() as u16;
+
+        Self {
+            reset_timeout_s: input.reset_timeout_s.unwrap_or(self.reset_timeout_s),
+            failure_threshold: input.failure_threshold.unwrap_or(self.failure_threshold),
+            window_s: input.window_s.unwrap_or(self.window_s),
+            min_calls: input.min_calls.unwrap_or(self.min_calls),
+            success_threshold: input.success_threshold.unwrap_or(self.success_threshold),
+            max_open_s: input.max_open_s.unwrap_or(self.max_open_s),
+            slow_ms: input.slow_ms.or(self.slow_ms),
+            failure_permille: input.failure_rate.map_or(self.failure_permille, permille),
+            slow_permille: input.slow_rate.map_or(self.slow_permille, permille),
+        }
+    }
+
     /// The base open time.
     #[must_use]
     pub const fn reset_timeout(&self) -> Duration {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AccessCommand, BreakerCommand, DatabaseCommand, Formats, JobCommand, SagaCommand, ScheduleCommand,
-    TopicCommand, TransactionCommand,
+    ServiceUpdate, TopicCommand, TransactionCommand,
 };
 use crate::breaker;
 use crate::delivery::RetryPolicy;
@@ -17,7 +17,8 @@ use crate::registry::{
 };
 use crate::time::Timestamp;
 
-/// What a service registers with. The API checks it, and `apply` checks it again.
+/// A service with a value for every setting. The log holds it for topics, and for services before
+/// [`Formats::V0_6`]. The API checks it, and `apply` checks it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// Its name.
@@ -257,6 +258,8 @@ pub enum Command {
     /// restarts that time. If nothing has changed, the revision stays the same. A service that changes to the mode `pull` loses
     /// its instances and its breaker. A mode never changes from or to `topic`.
     Register(Box<Registration>),
+    /// Like `Register`, but changes only the settings of one owner. Needs [`Formats::V0_6`].
+    UpdateService(Box<ServiceUpdate>),
     /// Removes a service. Its messages wait, as for any service that is not registered. Replies with `Done`. Refused while the
     /// service takes part in transactions that have not ended, unless forced: its branches are then stuck until it is back or an
     /// operator resolves them.

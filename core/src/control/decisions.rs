@@ -1,9 +1,12 @@
-//! Operators' decisions about services: a pause, an instance under maintenance, the mode and settings of a breaker.
+//! Operators' decisions about services: a pause, an instance under maintenance, the mode and settings of a breaker, and
+//! the settings of the service.
 //!
 //! A service cannot end them, and they apply again if it removes itself or an instance and registers anew. What a service asks
 //! for itself comes as `OwnChange` or `OwnDeregister`; all other commands have an operator's authority.
 
 use std::sync::Arc;
+
+use hub_types::enums::SettingOwner;
 
 use super::requests::CachedReply;
 use super::services::{self, service_reply};
@@ -32,6 +35,7 @@ impl State {
         self.decisions.contains_key(name)
             || self.operator_pause(name).is_some()
             || self.operator_breaker(name).is_some()
+            || self.services.get(name).is_some_and(|service| has_operator_settings(service))
     }
 
     /// Whether an operator has set the mode or the settings of the service's breaker, registered or not.
@@ -43,6 +47,10 @@ impl State {
     fn operator_breaker(&self, name: &ServiceName) -> Option<&Arc<Record>> {
         self.breakers.get(name).filter(|record| record.mode != Mode::Auto || record.config.is_some())
     }
+}
+
+fn has_operator_settings(service: &Service) -> bool {
+    service.owners.as_ref().is_some_and(|owned| owned.by_owner.contains_key(&SettingOwner::Operator))
 }
 
 /// Changes the decisions about a service. The table holds no empty entry.
@@ -104,10 +112,12 @@ pub(super) fn own_deregister(
     }
     let pause = state.operator_pause(name).cloned();
     let breaker = state.operator_breaker(name).cloned();
+    let settings = state.services.get(name).and_then(|service| service.owners.as_ref()?.set_by_others());
     let reply = services::deregister(state, name, force)?;
     update(state, name, |decisions| {
         decisions.pause = pause;
         decisions.breaker = breaker;
+        decisions.settings = settings.map(Arc::new);
     });
     Ok(reply)
 }
@@ -181,6 +191,7 @@ pub(super) fn reapply(state: &mut State, service: &mut Service) {
     update(state, &service.name, |decisions| {
         decisions.pause = None;
         decisions.breaker = None;
+        decisions.settings = None;
     });
 }
 

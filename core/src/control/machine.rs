@@ -7,7 +7,7 @@ use super::requests::{CachedReply, RequestEntry, RequestTable, fingerprint};
 use super::wire::{decode_snapshot, encode_snapshot};
 use super::{
     Command, Formats, Refusal, Reply, State, access, breakers, database, decisions, effects, formats, jobs,
-    members, pauses, recovery, sagas, schedules, services, topics, transactions,
+    members, pauses, recovery, sagas, schedules, service_update, services, topics, transactions,
 };
 use crate::codec::CodecError;
 use crate::id::RequestId;
@@ -82,7 +82,8 @@ impl Machine {
             Command::Admit { .. } => members::admit(state, index, command),
             Command::Remove { node } => members::remove(state, *node),
             Command::SetDraining { node, draining } => members::set_draining(state, *node, *draining),
-            Command::Register(registration) => services::register(state, index, registration),
+            Command::Register(registration) => services::register(state, index, registration, None),
+            Command::UpdateService(update) => service_update::apply(state, index, update),
             Command::Deregister { service, force } => decisions::deregister(state, service, *force),
             Command::DeregisterAt { service, force, revision } => {
                 decisions::deregister_at(state, service, *force, *revision)

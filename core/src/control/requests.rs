@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_types::service_settings::ServiceSettings;
 use imbl::{OrdMap, Vector};
 use uuid::Uuid;
 
@@ -174,7 +175,7 @@ impl RequestTable {
     }
 }
 
-/// Distinguishes a repeat from another command with the same request id. Secrets, times and the current message of a saga are left
+/// Distinguishes a repeat from another command with the same request id. Secrets, times, defaults and the current message of a saga are left
 /// out, because each node that a request reaches finds its own. A newer version of a command must keep the fingerprint of its
 /// first version for everything that the first version could express, since replicas of both versions compare stored
 /// fingerprints.
@@ -184,6 +185,14 @@ pub(super) fn fingerprint(command: &Command) -> u64 {
             let mut blank = registration.clone();
             blank.fresh_secret = "".into();
             Command::Register(blank).encode()
+        }
+        Command::UpdateService(update) => {
+            let mut blank = update.clone();
+            blank.defaults = ServiceSettings::default();
+            if !blank.is_own_secret {
+                blank.fresh_secret = "".into();
+            }
+            Command::UpdateService(blank).encode()
         }
         Command::RotateSecret { service, .. } => {
             Command::RotateSecret { service: service.clone(), secret: "".into() }.encode()

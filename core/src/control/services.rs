@@ -3,18 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
-
 use super::requests::CachedReply;
 use super::{
-    ExpiredInstance, Formats, HealthChange, Refusal, Registration, State, backfills, breakers, decisions,
-    pauses, recovery, topics,
+    ExpiredInstance, Formats, HealthChange, Refusal, Registration, ResolvedUpdate, State, backfills,
+    breakers, decisions, pauses, recovery, topics,
 };
 use crate::error::FieldError;
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{
     CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, Instance, MAX_INSTANCES, MAX_SERVICES,
-    Secret, Service, TargetUrl, check_registration, check_secret,
+    OwnedSettings, Secret, Service, TargetUrl, check_registration, check_secret,
 };
 use crate::time::Timestamp;
 use crate::transaction;
@@ -69,18 +67,15 @@ impl State {
         configured.unwrap_or(at_founding).min(DeliverySettings::highest_concurrency(self.formats))
     }
 
-    /// The service as this registration would leave it at `now`. Changes nothing.
+    /// The service as this update would leave it at `now`. Changes nothing.
     ///
     /// # Errors
-    /// The registration would be refused.
-    pub fn preview_registration(
-        &self,
-        registration: &Registration,
-        now: Timestamp,
-    ) -> Result<Arc<Service>, Refusal> {
+    /// The update would be refused.
+    pub fn preview_update(&self, update: ResolvedUpdate, now: Timestamp) -> Result<Arc<Service>, Refusal> {
+        let ResolvedUpdate { registration, owners } = update;
         let mut state = Self { clock: self.clock.max(now), ..self.clone() };
         let revision = self.services.get(&registration.name).map_or(0, |service| service.revision);
-        register(&mut state, revision, registration)?;
+        register(&mut state, revision, &registration, owners)?;
         find(&state, &registration.name)
     }
 }
@@ -90,14 +85,11 @@ pub(super) fn register(
     state: &mut State,
     index: u64,
     registration: &Registration,
+    owners: Option<Arc<OwnedSettings>>,
 ) -> Result<CachedReply, Refusal> {
-    if let Some(error) = check_registration(registration).into_iter().next() {
+    let first_error = check_registration(registration).into_iter().next();
+    if let Some(error) = first_error.or_else(|| missing_formats(state, registration)) {
         return Err(invalid(error));
-    }
-    if let Some((formats, field)) = registration.required_formats()
-        && state.formats < formats
-    {
-        return Err(invalid(FieldError::invalid(field, formats.upgrade_required_message())));
     }
     check_mode(state, registration)?;
     let name = &registration.name;
@@ -117,7 +109,7 @@ pub(super) fn register(
         if registration.is_own_secret && !old.secrets.iter().any(is_valid) {
             return Err(Refusal::SecretMismatch);
         }
-        let mut new = updated_service(&old, registration, state.clock)?;
+        let mut new = updated_service(&old, registration, owners, state.clock)?;
         decisions::reapply(state, &mut new);
         if !new.is_pushed() {
             new.instances.clear();
@@ -133,7 +125,8 @@ pub(super) fn register(
     if state.services.len() >= MAX_SERVICES {
         return Err(Refusal::RegistryFull);
     }
-    let mut service = updated_service(&new_service(registration, state.clock), registration, state.clock)?;
+    let empty = Service::new(registration.clone(), state.clock);
+    let mut service = updated_service(&empty, registration, owners, state.clock)?;
     service.revision = index;
     decisions::reapply(state, &mut service);
     let secret = (!registration.is_own_secret).then(|| registration.fresh_secret.clone());
@@ -141,6 +134,12 @@ pub(super) fn register(
     super::topics::record_name_taken(state, registration);
     recovery::recover(state, name);
     Ok(service_reply(name.clone(), true, secret))
+}
+
+/// The field of a registration that needs later formats than the cluster writes.
+pub(super) fn missing_formats(state: &State, registration: &Registration) -> Option<FieldError> {
+    let (formats, field) = registration.required_formats()?;
+    (state.formats < formats).then(|| FieldError::invalid(field, formats.upgrade_required_message()))
 }
 
 /// Refuses a mode that the name cannot have now.
@@ -167,44 +166,15 @@ fn check_mode(state: &State, registration: &Registration) -> Result<(), Refusal>
     }
 }
 
-fn new_service(registration: &Registration, clock: Timestamp) -> Service {
-    let secret = Secret { value: registration.fresh_secret.clone(), created_at: clock, valid_until: None };
-    Service {
-        name: registration.name.clone(),
-        version: None,
-        instances: OrdMap::new(),
-        delivery: registration.delivery.clone(),
-        retry: registration.retry.clone(),
-        health_check: registration.health_check.clone(),
-        breaker: registration.breaker,
-        transactions_path: registration.transactions_path.clone(),
-        message_types: Vec::new(),
-        metadata: None,
-        tags: Vec::new(),
-        label: None,
-        paused: false,
-        pause: None,
-        secrets: vec![secret],
-        revision: 0,
-        created_at: clock,
-        updated_at: clock,
-    }
-}
-
-fn updated_service(old: &Service, registration: &Registration, clock: Timestamp) -> Result<Service, Refusal> {
-    // No `..` here: decide for each new field whether a registration replaces it.
+fn updated_service(
+    old: &Service,
+    registration: &Registration,
+    owners: Option<Arc<OwnedSettings>>,
+    clock: Timestamp,
+) -> Result<Service, Refusal> {
     let mut service = Service {
-        version: registration.version.clone(),
-        delivery: registration.delivery.clone(),
-        retry: registration.retry.clone(),
-        health_check: registration.health_check.clone(),
-        breaker: registration.breaker,
-        transactions_path: registration.transactions_path.clone(),
-        message_types: registration.message_types.clone(),
-        metadata: registration.metadata.clone(),
-        tags: registration.tags.clone(),
+        owners,
         label: registration.label.clone().or_else(|| old.label.clone()),
-        name: old.name.clone(),
         instances: old.instances.clone(),
         paused: old.paused,
         pause: old.pause.clone(),
@@ -212,6 +182,7 @@ fn updated_service(old: &Service, registration: &Registration, clock: Timestamp)
         revision: old.revision,
         created_at: old.created_at,
         updated_at: old.updated_at,
+        ..Service::new(registration.clone(), clock)
     };
     pauses::resume_if_gone(&mut service);
     for (id, url, weight) in &registration.instances {

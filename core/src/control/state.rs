@@ -13,7 +13,7 @@ use crate::access::{AccessRules, Revocations};
 use crate::breaker::{Config, Record};
 use crate::id::{InstanceId, MessageId, NodeId, SagaId, ScheduleName, ServiceName};
 use crate::job::Jobs;
-use crate::registry::{Pause, Service};
+use crate::registry::{OwnedSettings, Pause, Service};
 use crate::saga::Sagas;
 use crate::schedule::{Firing, Schedule};
 use crate::time::Timestamp;
@@ -128,6 +128,10 @@ pub struct OperatorDecisions {
     pub pause: Option<Pause>,
     /// The breaker with an operator's mode or settings, while the service is not registered.
     pub breaker: Option<Arc<Record>>,
+    /// What an operator and a manifest have set, while the service is not registered. Recorded from
+    /// [`Formats::V0_6`] on.
+    #[serde(default)]
+    pub settings: Option<Arc<OwnedSettings>>,
 }
 
 impl State {

@@ -63,7 +63,7 @@ pub fn control(machine: &Machine) -> Result<(), String> {
 fn decisions(service: Option<&Service>, decisions: &OperatorDecisions) -> Result<(), String> {
     ensure(*decisions != OperatorDecisions::default(), || "has an entry without a decision".into())?;
     let Some(service) = service else { return Ok(()) };
-    ensure(decisions.pause.is_none() && decisions.breaker.is_none(), || {
+    ensure(decisions.pause.is_none() && decisions.breaker.is_none() && decisions.settings.is_none(), || {
         "is registered, but a decision waits for its registration".into()
     })?;
     let mut instances = decisions.maintenance.iter().filter_map(|id| service.instances.get(id));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hub_types::enums::HealthView;
 use serde::{Deserialize, Serialize};
 
 /// The health of an instance, as the cluster has agreed on it.
@@ -17,6 +18,16 @@ pub enum Health {
     /// It does not answer, or reports a fault: it gets no deliveries and is left out of discovery, unless too few others
     /// are left.
     Critical,
+}
+
+impl From<Health> for HealthView {
+    fn from(health: Health) -> Self {
+        match health {
+            Health::Passing => Self::Passing,
+            Health::Warning => Self::Warning,
+            Health::Critical => Self::Critical,
+        }
+    }
 }
 
 /// How instances of a service are checked.

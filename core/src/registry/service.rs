@@ -7,9 +7,9 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
-use super::{Health, HealthCheck};
+use super::{Health, HealthCheck, OwnedSettings};
 use crate::breaker;
-use crate::control::Formats;
+use crate::control::{Formats, Registration};
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, ServiceName};
 use crate::limit::Rate;
@@ -230,6 +230,10 @@ pub struct Service {
     pub metadata: Option<Arc<str>>,
     /// Tags to filter services by.
     pub tags: Vec<Arc<str>>,
+    /// Who has set the settings above, which follow from this. `None` for a topic, and for a service whose
+    /// settings have not changed since the cluster writes [`Formats::V0_6`].
+    #[serde(default)]
+    pub owners: Option<Arc<OwnedSettings>>,
     /// Names the manifest that manages it.
     pub label: Option<Arc<str>>,
     /// Whether deliveries are paused.
@@ -247,6 +251,32 @@ pub struct Service {
 }
 
 impl Service {
+    /// A service with the settings, the label and the secret of a registration, but without its instances.
+    #[must_use]
+    pub fn new(registration: Registration, now: Timestamp) -> Self {
+        Self {
+            name: registration.name,
+            version: registration.version,
+            instances: OrdMap::new(),
+            delivery: registration.delivery,
+            retry: registration.retry,
+            health_check: registration.health_check,
+            breaker: registration.breaker,
+            transactions_path: registration.transactions_path,
+            message_types: registration.message_types,
+            metadata: registration.metadata,
+            tags: registration.tags,
+            owners: None,
+            label: registration.label,
+            paused: false,
+            pause: None,
+            secrets: vec![Secret { value: registration.fresh_secret, created_at: now, valid_until: None }],
+            revision: 0,
+            created_at: now,
+            updated_at: now,
+        }
+    }
+
     /// The age at which its messages become dead letters, if it differs from that of the hub.
     #[must_use]
     pub fn max_age(&self) -> Option<Duration> {

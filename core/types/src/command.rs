@@ -59,6 +59,7 @@ commands! {
     services_register(name, address) = "services register {} {}";
     services_limit_concurrency(name, count) = "services limit {} --max-concurrency {}";
     services_limit_rate(name, rate) = "services limit {} --rate {}";
+    services_unset(name, setting) = "services unset {} {}";
     services_pause(name) = "services pause {}";
     services_resume(name) = "services resume {}";
     services_retry(name) = "services retry {}";

@@ -4,7 +4,7 @@
 
 use std::str::FromStr;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A text is none of the words of an enum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +23,7 @@ fn alternatives(words: &[&str]) -> String {
 macro_rules! enums {
     ($($(#[doc = $doc:tt])+ $name:ident { $($variant:ident = $word:tt),+ $(,)? })+) => {$(
         $(#[doc = $doc])+
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
         pub enum $name {
             $(
@@ -140,8 +140,35 @@ enums! {
     /// How instances are checked.
     HealthCheckKind { Http = "http", Tcp = "tcp", Ttl = "ttl", None = "none" }
 
+    /// How a service gets its messages, or that it is a topic.
+    ServiceMode { Push = "push", Pull = "pull", Topic = "topic" }
+
+    /// Health of a service.
+    ServiceStatus { Passing = "passing", Warning = "warning", Critical = "critical", Maintenance = "maintenance" }
+
+    /// Health of an instance.
+    HealthView { Passing = "passing", Warning = "warning", Critical = "critical" }
+
+    /// Why deliveries to a service are paused.
+    PauseReason { Asked = "asked", Gone = "gone" }
+
+    /// Who has set a setting of a service. The value of a later one in this list overrides that of an earlier.
+    SettingOwner { Registration = "registration", Manifest = "manifest", Operator = "operator" }
+
     /// A group of nodes that replicate the same data.
     Group { Control = "control", Messages = "messages" }
+}
+
+impl SettingOwner {
+    /// As a sentence names it.
+    #[must_use]
+    pub const fn with_article(self) -> &'static str {
+        match self {
+            Self::Registration => "a registration",
+            Self::Manifest => "a manifest",
+            Self::Operator => "an operator",
+        }
+    }
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub mod relay;
 pub mod resend;
 pub mod resolve;
 pub mod service;
+pub mod service_settings;
+pub mod service_view;
 pub mod shell;
 pub mod size;
 pub mod target_reason;

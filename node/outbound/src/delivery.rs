@@ -292,6 +292,7 @@ mod tests {
             message_types: Vec::new(),
             metadata: None,
             tags: Vec::new(),
+            owners: None,
             label: None,
             paused: false,
             pause: None,

@@ -54,7 +54,7 @@ pub(super) async fn configure(
     let (BreakerConfigInput { reason, settings }, mut errors) = json::read_fields(&body.bytes, |reader| {
         BreakerConfigInput { reason: read_reason(reader), settings: read_settings(reader) }
     })?;
-    let config = apply_settings(&settings, base);
+    let config = (settings != BreakerInput::default()).then(|| base.with(&settings));
     errors.extend(config.iter().flat_map(Config::check).map(with_api_field_name));
     if !errors.is_empty() {
         return Err(Problem::fields(errors));
@@ -82,24 +82,6 @@ pub(in crate::v1) fn read_settings(reader: &mut Reader<'_, '_, '_>) -> BreakerIn
         failure_rate: reader.typed("failure_rate", "a number"),
         slow_rate: reader.typed("slow_rate", "a number"),
     }
-}
-
-/// The settings, with those left out taken from `base`; `None` if all are left out.
-pub(in crate::v1) fn apply_settings(input: &BreakerInput, base: Config) -> Option<Config> {
-    // A cast of a float stays within the bounds of the integer.
-    let permille = |rate: f64| (rate * 1_000.0).round() as u16;
-
-    (*input != BreakerInput::default()).then(|| Config {
-        reset_timeout_s: input.reset_timeout_s.unwrap_or(base.reset_timeout_s),
-        failure_threshold: input.failure_threshold.unwrap_or(base.failure_threshold),
-        window_s: input.window_s.unwrap_or(base.window_s),
-        min_calls: input.min_calls.unwrap_or(base.min_calls),
-        success_threshold: input.success_threshold.unwrap_or(base.success_threshold),
-        max_open_s: input.max_open_s.unwrap_or(base.max_open_s),
-        slow_ms: input.slow_ms.or(base.slow_ms),
-        failure_permille: input.failure_rate.map_or(base.failure_permille, permille),
-        slow_permille: input.slow_rate.map_or(base.slow_permille, permille),
-    })
 }
 
 /// An error for a setting out of range, under its name in the API.

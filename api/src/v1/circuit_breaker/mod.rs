@@ -14,13 +14,13 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(super) use config::{apply_settings, read_settings, with_api_field_name};
+pub(super) use config::{read_settings, with_api_field_name};
 pub use event::{BreakerEvent, BreakerEvents, EventSource, EventWhy};
 pub(super) use live::ejected_instances;
 pub(super) use operate::end_cooldowns;
 pub use view::{
-    BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerPage, BreakerSettings, BreakerView,
-    EffectiveState, ModeView, ProbeView, StandView, StateView, VoteView,
+    BreakerBacklog, BreakerConfigView, BreakerDetail, BreakerPage, BreakerView, EffectiveState, ModeView,
+    ProbeView, StandView, StateView, VoteView,
 };
 pub use watch::BreakersWatch;
 pub use window::{CauseView, CountsView, RestView, WindowStatus, WindowView};

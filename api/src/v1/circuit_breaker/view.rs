@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use hub_core::breaker::{BreakerVote, Config, Mode, Phase, Probe, Record, State, Vote};
+use hub_core::breaker::{BreakerVote, Mode, Phase, Probe, Record, State, Vote};
 use hub_core::control;
 use hub_core::id::{NodeId, ServiceName};
 use hub_core::port::Backlog;
 use hub_core::time::Timestamp;
+use hub_types::breaker::BreakerSettings;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -269,50 +270,6 @@ pub struct BreakerConfigView {
     /// The settings.
     #[serde(flatten)]
     pub settings: BreakerSettings,
-}
-
-/// The settings of a breaker.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub struct BreakerSettings {
-    /// How long the breaker first stays open, in seconds.
-    pub reset_timeout_s: u32,
-    /// Consecutive failures that make a node call the target unhealthy. A 500 or a timeout counts once for
-    /// each message.
-    pub failure_threshold: u32,
-    /// Window over which rates are measured, in seconds.
-    pub window_s: u32,
-    /// Minimum number of calls in the window before rates count.
-    pub min_calls: u32,
-    /// Share of failed calls in the window that makes a node call the target unhealthy.
-    /// A 500, a timeout or a 429 does not count as failed here.
-    #[schema(example = 0.5)]
-    pub failure_rate: f64,
-    /// A call that takes longer than this is slow, in milliseconds. If absent, no call is slow.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub slow_ms: Option<u32>,
-    /// Share of slow calls in the window that makes a node call the target unhealthy.
-    #[schema(example = 0.8)]
-    pub slow_rate: f64,
-    /// Probes that must succeed before the breaker closes.
-    pub success_threshold: u32,
-    /// The longest time the breaker stays open, in seconds.
-    pub max_open_s: u32,
-}
-
-impl From<Config> for BreakerSettings {
-    fn from(config: Config) -> Self {
-        Self {
-            reset_timeout_s: config.reset_timeout_s,
-            failure_threshold: config.failure_threshold,
-            window_s: config.window_s,
-            min_calls: config.min_calls,
-            failure_rate: f64::from(config.failure_permille) / 1_000.0,
-            slow_ms: config.slow_ms,
-            slow_rate: f64::from(config.slow_permille) / 1_000.0,
-            success_threshold: config.success_threshold,
-            max_open_s: config.max_open_s,
-        }
-    }
 }
 
 /// A vote for or against opening the breaker.

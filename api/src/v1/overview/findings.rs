@@ -22,11 +22,12 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::current_stats::Polls;
+use crate::enums::ServiceStatus;
 use crate::v1::limited_by::LimitedBy;
 use crate::v1::message::{WaitingFor, forced_open, service_blocker};
 use crate::v1::ownership::Reach;
 use crate::v1::saga::explain_stuck;
-use crate::v1::service::ServiceStatus;
+use crate::v1::service::service_status;
 use crate::v1::severity::Severity;
 use crate::v1::stats::OutboxView;
 
@@ -431,7 +432,7 @@ fn service_finding(inputs: &Inputs<'_>, name: &ServiceName, backlog: &Backlog) -
         }
     }
     let service =
-        service.filter(|service| ServiceStatus::of(service, inputs.state) == ServiceStatus::Critical)?;
+        service.filter(|service| service_status(service, inputs.state) == ServiceStatus::Critical)?;
     let explanation = format!("no instance of {name} passes its health check; messages still go to all");
     let health = command::services_health(name);
     let since = service.instances.values().map(|instance| instance.health_since).max();

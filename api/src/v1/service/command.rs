@@ -6,15 +6,19 @@
 
 use std::future::Future;
 
+use axum::Json;
+use axum::body::Body;
+use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, Refusal, ServiceChange, State};
+use hub_core::control::{Command, Refusal, ServiceChange, State};
 use hub_core::error::code;
-use hub_core::id::ServiceName;
+use hub_core::id::{InstanceId, ServiceName};
+use serde::Serialize;
 
-use crate::extract::{IfMatch, service_name};
+use crate::extract::{IfMatch, Params, if_match, reject_body, service_name};
 use crate::hub::Hub;
 use crate::problem::Problem;
-use crate::v1::control::{ChangeRequest, ChangeResult, no_service};
+use crate::v1::control::{ChangeRequest, ChangeResult, change_response, no_service, set_etag};
 use crate::v1::name_use;
 use crate::v1::ownership::require_manager_decision;
 
@@ -59,14 +63,17 @@ impl ServiceRequest<'_> {
             _ => service.to_string(),
         };
         let command = async {
-            match own.as_ref().filter(|_| !self.is_operator()) {
-                Some(state) if state.formats >= Formats::V0_3 => {
-                    let revisions = self.revisions().map(<[u64]>::to_vec);
-                    Ok(Command::OwnChange { service: service.clone(), revisions, change: wanted })
+            let service = service.clone();
+            // The state machine checks the revision. So it makes only one of two changes for the same revision, and
+            // answers a repeat like the first request.
+            let revisions = self.revisions().map(<[u64]>::to_vec);
+            Ok(match revisions {
+                _ if own.is_some() && !self.is_operator() => {
+                    Command::OwnChange { service, revisions, change: wanted }
                 }
-                Some(state) => self.change_command(before_v0_3(state, service, wanted)?).await,
-                None => self.change_command(wanted).await,
-            }
+                Some(revisions) => Command::ChangeAt { service, revisions, change: wanted },
+                None => wanted.into_command(service),
+            })
         };
         self.propose(action, target, own.is_none() || concerns_decision, command).await
     }
@@ -82,19 +89,14 @@ impl ServiceRequest<'_> {
                 name_use::check_removal(self.hub, &state, service).await?;
             }
 
-            match own.as_ref().filter(|_| !self.is_operator()) {
-                Some(state) if state.formats >= Formats::V0_3 => {
-                    Ok(Command::OwnDeregister { service: service.clone(), force, revision: self.revision() })
+            let service = service.clone();
+            Ok(match self.revision() {
+                revision if own.is_some() && !self.is_operator() => {
+                    Command::OwnDeregister { service, force, revision }
                 }
-                Some(_) if concerns_decision => {
-                    let detail = format!(
-                        "removing {service} would end an operator's pause or breaker settings, which needs the scope \
-                         cluster:admin until the upgrade is finished"
-                    );
-                    Err(Problem::new(code::SCOPE, detail).required_scope(Scope::ClusterAdmin))
-                }
-                _ => self.removal_command(force).await,
-            }
+                Some(revision) => Command::DeregisterAt { service, force, revision },
+                None => Command::Deregister { service, force },
+            })
         };
         self.propose("service.remove", service.to_string(), own.is_none() || concerns_decision, command).await
     }
@@ -149,41 +151,6 @@ impl ServiceRequest<'_> {
         let current = self.hub.view.current().services.get(self.service).map(|service| service.revision);
         self.expected.as_ref()?.pick(current)
     }
-
-    /// The command that makes the change, if the service is at an expected revision. The state machine checks that, so it makes
-    /// only one of two changes for the same revision, and answers a repeat like the first request.
-    async fn change_command(&self, change: ServiceChange) -> Result<Command, Problem> {
-        let service = self.service.clone();
-        if let Some(revisions) = self.revisions()
-            && self.hub.writes_formats(Formats::V0_2, self.hub.deadline()).await?
-        {
-            return Ok(Command::ChangeAt { service, revisions: revisions.to_vec(), change });
-        }
-        self.check_revision().await?;
-        Ok(change.into_command(service))
-    }
-
-    /// The command that removes the service, if it is at an expected revision.
-    async fn removal_command(&self, force: bool) -> Result<Command, Problem> {
-        let service = self.service.clone();
-        if let Some(revision) = self.revision()
-            && self.hub.writes_formats(Formats::V0_2, self.hub.deadline()).await?
-        {
-            return Ok(Command::DeregisterAt { service, force, revision });
-        }
-        self.check_revision().await?;
-        Ok(Command::Deregister { service, force })
-    }
-
-    /// Checks that the service is at an expected revision. Used only until the upgrade from 0.1 is finished, because its nodes
-    /// know no command that names a revision. A change at the same moment may go unnoticed, and a repeat is refused: the first
-    /// request has changed the revision.
-    async fn check_revision(&self) -> Result<(), Problem> {
-        let Some(revisions) = self.revisions() else { return Ok(()) };
-        let state = self.hub.read_control(true, self.hub.deadline()).await?;
-        let current = state.services.get(self.service).ok_or_else(|| no_service(self.service))?.revision;
-        if revisions.contains(&current) { Ok(()) } else { Err(Refusal::Revision { current }.into()) }
-    }
 }
 
 /// Whether an operator has decided about what the change concerns.
@@ -199,21 +166,32 @@ fn affects_operator_decision(state: &State, service: &ServiceName, change: &Serv
     }
 }
 
-/// A service's own change while the state machine cannot tell it from an operator's. This node protects an operator's pause
-/// instead, and may miss one that begins at the same moment.
-fn before_v0_3(
-    state: &State,
-    service: &ServiceName,
-    change: ServiceChange,
-) -> Result<ServiceChange, Refusal> {
-    let is_paused = state.operator_pause(service).is_some();
-    match change {
-        ServiceChange::SetPaused { paused: false } if is_paused => Err(Refusal::OperatorDecision),
-        // This form keeps who paused it.
-        ServiceChange::Pause { .. } if is_paused => Ok(ServiceChange::SetPaused { paused: true }),
-        ServiceChange::Pause { comment, .. } => {
-            Ok(ServiceChange::Pause { by: service.as_str().into(), comment })
-        }
-        other => Ok(other),
-    }
+/// Reads `If-Match`, and refuses a query and a body, for changes of a service that need only a path.
+pub(super) async fn if_match_only(
+    hub: &Hub,
+    change: &ChangeRequest,
+    params: Params,
+    body: Body,
+) -> Result<Option<IfMatch>, Problem> {
+    params.finish()?;
+    let expected = if_match(&change.headers)?;
+    reject_body(hub, body).await?;
+    Ok(expected)
+}
+
+/// The id of an instance in a path. No instance has an invalid id.
+pub(super) fn instance_id(text: &str) -> Result<InstanceId, Problem> {
+    text.parse().map_err(|_| Problem::new(code::NO_INSTANCE, "no instance can have this id"))
+}
+
+/// The response to the change with this log index, after which the service is at `revision`.
+pub(super) fn service_change_response(
+    hub: &Hub,
+    index: u64,
+    revision: u64,
+    body: impl Serialize,
+) -> Response {
+    let mut response = change_response(hub, index, Json(body));
+    set_etag(response.headers_mut(), revision);
+    response
 }

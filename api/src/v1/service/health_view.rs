@@ -10,6 +10,8 @@ use hub_core::outlier::Cooldown;
 use hub_core::port::CheckResult;
 use hub_core::registry::{CheckKind, Health, Instance, Pause, Service};
 use hub_core::time::Timestamp;
+use hub_types::enums::{HealthView, ServiceStatus};
+use hub_types::service_view::ServicePause;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -17,61 +19,32 @@ use super::last_checks::LastChecks;
 use crate::current_stats::CurrentStats;
 use crate::v1::circuit_breaker::EffectiveState;
 
-/// Health of a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum ServiceStatus {
-    /// Every instance that is not under maintenance is passing. So are topics, and services that pull.
-    Passing,
-    /// Some instance is busy or critical, but not all are critical.
-    Warning,
-    /// No instance looks healthy. Deliveries still try them, as far as the circuit breaker allows.
-    Critical,
-    /// All instances are under maintenance.
-    Maintenance,
+/// Derives the status from the instances. If they are not checked, only the circuit breaker knows whether they work.
+pub(in crate::v1) fn service_status(service: &Service, state: &control::State) -> ServiceStatus {
+    if !service.is_pushed() {
+        return ServiceStatus::Passing;
+    }
+    match status_of_instances(service) {
+        ServiceStatus::Passing if fails_unchecked(service, state) => ServiceStatus::Critical,
+        status => status,
+    }
 }
 
-impl ServiceStatus {
-    /// Derives the status from the instances. If they are not checked, only the circuit breaker knows whether they work.
-    #[must_use]
-    pub fn of(service: &Service, state: &control::State) -> Self {
-        if !service.is_pushed() {
-            return Self::Passing;
-        }
-        match Self::of_instances(service) {
-            Self::Passing if fails_unchecked(service, state) => Self::Critical,
-            status => status,
-        }
+fn status_of_instances(service: &Service) -> ServiceStatus {
+    let standing = || service.instances.values().filter(|instance| !instance.maintenance);
+    if service.instances.is_empty() {
+        return ServiceStatus::Critical;
     }
-
-    fn of_instances(service: &Service) -> Self {
-        let standing = || service.instances.values().filter(|instance| !instance.maintenance);
-        if service.instances.is_empty() {
-            return Self::Critical;
-        }
-        if standing().next().is_none() {
-            return Self::Maintenance;
-        }
-        if standing().all(|instance| instance.health == Health::Passing) {
-            return Self::Passing;
-        }
-        if standing().all(|instance| instance.health == Health::Critical) {
-            Self::Critical
-        } else {
-            Self::Warning
-        }
+    if standing().next().is_none() {
+        return ServiceStatus::Maintenance;
     }
-
-    /// Parses the name of a status.
-    #[must_use]
-    pub fn parse(word: &str) -> Option<Self> {
-        match word {
-            "passing" => Some(Self::Passing),
-            "warning" => Some(Self::Warning),
-            "critical" => Some(Self::Critical),
-            "maintenance" => Some(Self::Maintenance),
-            _ => None,
-        }
+    if standing().all(|instance| instance.health == Health::Passing) {
+        return ServiceStatus::Passing;
+    }
+    if standing().all(|instance| instance.health == Health::Critical) {
+        ServiceStatus::Critical
+    } else {
+        ServiceStatus::Warning
     }
 }
 
@@ -81,7 +54,7 @@ fn fails_unchecked(service: &Service, state: &control::State) -> bool {
         && state.breakers.get(&service.name).is_some_and(|record| record.is_tripped())
 }
 
-/// When the health that [`HealthView::of`] shows has last changed.
+/// When the health that [`instance_health`] shows has last changed.
 pub(super) fn health_since(instance: &Instance, service: &Service, state: &control::State) -> Timestamp {
     let record = state.breakers.get(&service.name).filter(|_| service.health_check.kind == CheckKind::None);
     let changed_at = record.and_then(|record| last_tripped_or_closed(record));
@@ -100,59 +73,17 @@ fn last_tripped_or_closed(record: &breaker::Record) -> Option<Timestamp> {
     closings.find(|change| change.from != change.to).map(|change| change.at)
 }
 
-/// Health of an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum HealthView {
-    /// It answers checks.
-    Passing,
-    /// It reports that it is busy.
-    Warning,
-    /// It does not answer, or reports an error.
-    Critical,
+/// The health of an instance. Without a check, it is that of its service.
+pub(super) fn instance_health(instance: &Instance, service: &Service, state: &control::State) -> HealthView {
+    if fails_unchecked(service, state) { HealthView::Critical } else { instance.health.into() }
 }
 
-impl HealthView {
-    /// The health of an instance. Without a check, it is that of its service.
-    pub(super) fn of(instance: &Instance, service: &Service, state: &control::State) -> Self {
-        if fails_unchecked(service, state) { Self::Critical } else { instance.health.into() }
-    }
-}
-
-impl From<Health> for HealthView {
-    fn from(health: Health) -> Self {
-        match health {
-            Health::Passing => Self::Passing,
-            Health::Warning => Self::Warning,
-            Health::Critical => Self::Critical,
-        }
-    }
-}
-
-/// Why deliveries to a service are paused.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ServicePause {
-    /// `asked`: somebody paused them. `gone`: an instance answered 410; they go on when the service registers again.
-    #[schema(value_type = crate::enums::PauseReason)]
-    pub reason: &'static str,
-    /// Who paused them, or the instance that answered 410.
-    pub by: String,
-    /// What they said about it (`Hub-Reason`), or the message that got the 410.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub comment: Option<String>,
-    /// Since when.
-    #[schema(value_type = String, format = DateTime)]
-    pub since: Timestamp,
-}
-
-impl From<&Pause> for ServicePause {
-    fn from(pause: &Pause) -> Self {
-        Self {
-            reason: pause.cause.as_str(),
-            by: pause.by.to_string(),
-            comment: pause.comment.as_deref().map(str::to_owned),
-            since: pause.since,
-        }
+pub(super) fn pause_view(pause: &Pause) -> ServicePause {
+    ServicePause {
+        reason: pause.cause.as_str().into(),
+        by: pause.by.to_string(),
+        comment: pause.comment.as_deref().map(str::to_owned),
+        since: pause.since,
     }
 }
 
@@ -279,7 +210,7 @@ impl ServiceHealth {
             InstanceHealth {
                 id: instance.id.to_string(),
                 url: instance.url.to_string(),
-                health: HealthView::of(instance, service, state),
+                health: instance_health(instance, service, state),
                 maintenance: instance.maintenance,
                 health_since: health_since(instance, service, state),
                 checked_by: report.and_then(|report| report.checked_by).map(|node| node.0),
@@ -297,7 +228,7 @@ impl ServiceHealth {
 
         Self {
             service: name.to_string(),
-            status: ServiceStatus::of(service, state),
+            status: service_status(service, state),
             checked: service.health_check.kind != CheckKind::None,
             breaker: service.is_pushed().then_some(breaker),
             last_delivery_at: stats.last_deliveries.get(name).copied().filter(is_own),
@@ -305,7 +236,7 @@ impl ServiceHealth {
             last_poll_at: stats.polls.last(name).filter(is_own),
             protected: service.is_protected(),
             paused: service.paused,
-            pause: service.pause.as_ref().map(ServicePause::from),
+            pause: service.pause.as_ref().map(pause_view),
             instances: service.instances.values().map(health).collect(),
         }
     }
@@ -340,10 +271,10 @@ impl From<(&Service, &control::State)> for HealthSummary {
     fn from((service, state): (&Service, &control::State)) -> Self {
         Self {
             service: service.name.to_string(),
-            status: ServiceStatus::of(service, state),
+            status: service_status(service, state),
             protected: service.is_protected(),
             paused: service.paused,
-            pause: service.pause.as_ref().map(ServicePause::from),
+            pause: service.pause.as_ref().map(pause_view),
             mode: service.delivery.mode.as_str(),
             checked: service.health_check.kind != CheckKind::None,
             available: if fails_unchecked(service, state) { 0 } else { service.deliverable().count() },

@@ -1,33 +1,37 @@
-//! Reads a registration field by field. Reports every mistake, and refuses fields that are planned but not supported yet.
+//! Reads the body of a registration field by field, and reports every mistake.
 
+use std::sync::Arc;
+
+use hub_core::control::{ServiceUpdate, SettingsChange};
 use hub_core::error::FieldError;
 use hub_core::id::{InstanceId, ServiceName};
-use hub_core::registry::{DeliverySettings, MAX_INSTANCES, TargetUrl, UrlError};
-use hub_types::consumer::MAX_ATTEMPT_TIMEOUT_MS;
-use hub_types::enums::{DeliveryMode, HealthCheckKind, UnknownWord};
-use hub_types::service::{
-    DeliveryInput, Headers, HealthCheckInput, InstanceInput, RegistrationInput, RetryInput, TransactionsInput,
-};
+use hub_core::registry::{MAX_INSTANCES, TargetUrl, UrlError};
+use hub_types::enums::SettingOwner;
+use hub_types::service_settings::ServiceSettings;
 use serde_json::value::RawValue;
 
+use super::settings_input;
 use crate::json::{self, Path, Reader};
-use crate::v1::circuit_breaker;
 use crate::v1::signing_secret::read_signing_secret;
 
-/// Maximum number of items in any list; the registry's own limits are lower.
-const MAX_ITEMS: usize = 1_000;
+/// Default weight of an instance.
+const DEFAULT_WEIGHT: u16 = 100;
 
-/// What a body says beyond its valid values.
-#[derive(Clone, Copy)]
-pub(super) struct Form {
-    /// Whether it has only the service's name, instances, label and secret. A setting counts even if it is empty or null.
-    pub(super) instances_only: bool,
+/// A registration without what is invalid in it.
+pub(super) struct ReadRegistration {
+    /// `None` if it has no valid name.
+    pub(super) update: Option<ServiceUpdate>,
     /// Whether it has `url`, the short form for one instance.
     pub(super) is_short: bool,
 }
 
-/// Reads a registration, and leaves out what is invalid. The order of reading is the order of the errors.
-pub(super) fn read(reader: &mut Reader<'_, '_, '_>) -> (RegistrationInput, Form) {
+/// Reads a registration; with `is_merge`, its settings are a patch. The order of reading is the order of the errors.
+pub(super) fn read(
+    reader: &mut Reader<'_, '_, '_>,
+    owner: SettingOwner,
+    is_merge: bool,
+    fresh_secret: Arc<str>,
+) -> ReadRegistration {
     let name: Option<ServiceName> = reader.required("name", Reader::parsed);
     let url = reader.string("url");
     let is_short = url.is_some();
@@ -35,29 +39,25 @@ pub(super) fn read(reader: &mut Reader<'_, '_, '_>) -> (RegistrationInput, Form)
     let url = url.filter(|url| check_short_form(reader, url, instances.is_some()));
     let label = reader.string("label");
     let signing_secret = read_signing_secret(reader);
-    let form = Form { instances_only: reader.is_exhausted(), is_short };
 
-    let input = RegistrationInput {
-        name: name.map(|name| name.to_string()).unwrap_or_default(),
-        url,
-        instances: instances.unwrap_or_default(),
-        label,
-        signing_secret,
-        delivery: reader.object("delivery", delivery),
-        retry: reader.object("retry", retry),
-        health_check: reader.object("health_check", health_check),
-        version: reader.string("version"),
-        message_types: reader.texts("message_types", MAX_ITEMS).unwrap_or_default(),
-        metadata: reader.value("metadata").map(ToOwned::to_owned),
-        tags: reader.texts("tags", MAX_ITEMS).unwrap_or_default(),
-        breaker: {
-            reject_unsupported(reader, &["ordering"]);
-            reader.object("breaker", circuit_breaker::read_settings)
-        },
-        transactions: reader
-            .object("transactions", |reader| TransactionsInput { path: reader.string("path") }),
+    // A setting counts even if it is empty or null. A manifest without any gives up those that it had.
+    let change = if reader.is_exhausted() && owner == SettingOwner::Registration {
+        SettingsChange::Keep
+    } else if is_merge {
+        SettingsChange::Patch(settings_input::read_patch(reader, &ServiceSettings::default()))
+    } else {
+        SettingsChange::Replace(settings_input::read_whole(reader))
     };
-    (input, form)
+
+    let short_form = url.and_then(|url| Some((default_id(&url).ok()?, url.into(), DEFAULT_WEIGHT)));
+    let update = name.map(|name| ServiceUpdate {
+        change,
+        instances: instances.into_iter().flatten().chain(short_form).collect(),
+        label: label.map(Arc::from),
+        is_own_secret: signing_secret.is_some(),
+        ..ServiceUpdate::new(name, owner, signing_secret.map_or(fresh_secret, Arc::from))
+    });
+    ReadRegistration { update, is_short }
 }
 
 /// Whether `url` gives the service an instance.
@@ -69,7 +69,11 @@ fn check_short_form(reader: &mut Reader<'_, '_, '_>, url: &str, has_instances: b
     default_id(url).map_err(|error| reader.invalid("url", error)).is_ok()
 }
 
-fn instance(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> Option<InstanceInput> {
+fn instance(
+    value: &RawValue,
+    path: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) -> Option<(InstanceId, Arc<str>, u16)> {
     let mut reader = Reader::new(json::shape_of(value), path, errors);
     let url = reader.required_text("url");
     let id = reader.text("id");
@@ -83,79 +87,11 @@ fn instance(value: &RawValue, path: &Path<'_>, errors: &mut Vec<FieldError>) -> 
         (None, None) => None,
     };
     reader.finish();
-    Some(InstanceInput { id: Some(id?), url: url?.into_owned(), weight })
+    Some((id?, url?.into(), weight.unwrap_or(DEFAULT_WEIGHT)))
 }
 
 /// The id of an instance without one.
-pub(super) fn default_id(url: &str) -> Result<InstanceId, String> {
+fn default_id(url: &str) -> Result<InstanceId, String> {
     let parsed: TargetUrl = url.parse().map_err(|error: UrlError| error.to_string())?;
     parsed.instance_id().map_err(|error| error.to_string())
-}
-
-fn delivery(reader: &mut Reader<'_, '_, '_>) -> DeliveryInput {
-    let mode = mode(reader);
-    reject_unsupported(reader, &["exchange", "routing_key"]);
-
-    DeliveryInput {
-        mode,
-        idempotency_key: reader.parsed("idempotency_key"),
-        body: reader.parsed("body"),
-        ordering: reader.parsed("ordering"),
-        path: reader.string("path"),
-        timeout_ms: reader.number("timeout_ms", 100, MAX_ATTEMPT_TIMEOUT_MS),
-        max_concurrency: reader.number("max_concurrency", 1, DeliverySettings::MAX_CONCURRENCY),
-        headers: reader.pairs("headers").map(Headers),
-        max_age_s: reader.number("max_age_s", 1, 31_536_000),
-        rate_per_second: reader.number("rate_per_second", 1, DeliverySettings::MAX_PER_SECOND),
-    }
-}
-
-fn mode(reader: &mut Reader<'_, '_, '_>) -> Option<DeliveryMode> {
-    let text = reader.text("mode")?;
-    let report = |error: UnknownWord| match &*text {
-        "topic" => reader.invalid("mode", format!("{error}: `PUT /topics/{{name}}` creates a topic")),
-        "amqp" => reader.unsupported_value("mode"),
-        _ => reader.invalid("mode", error.to_string()),
-    };
-    text.parse::<DeliveryMode>().map_err(report).ok()
-}
-
-fn retry(reader: &mut Reader<'_, '_, '_>) -> RetryInput {
-    RetryInput {
-        base_ms: reader.number("base_ms", 1, 3_600_000),
-        cap_ms: reader.number("cap_ms", 1, 86_400_000),
-        max_retries: reader.number("max_retries", 0, 100),
-        retry_on: reader.typed("retry_on", "an array of status codes").unwrap_or_default(),
-        never_on: reader.typed("never_on", "an array of status codes").unwrap_or_default(),
-    }
-}
-
-fn health_check(reader: &mut Reader<'_, '_, '_>) -> HealthCheckInput {
-    // Left out, an unknown kind would mean `http`, whose rules could add false errors.
-    let kind = reader.text("kind").map(|text| {
-        text.parse::<HealthCheckKind>().unwrap_or_else(|error| {
-            reader.invalid("kind", error.to_string());
-            HealthCheckKind::None
-        })
-    });
-
-    HealthCheckInput {
-        kind,
-        interval_s: reader.number("interval_s", 1, 3_600),
-        path: reader.string("path"),
-        timeout_s: reader.number("timeout_s", 1, 60),
-        healthy: reader.number("healthy", 1, 100),
-        unhealthy: reader.number("unhealthy", 1, 100),
-        deregister_after_s: reader.number("deregister_after_s", 1, 2_592_000),
-        headers: reader.pairs("headers").map(Headers),
-    }
-}
-
-/// Reports fields that belong to a later version.
-fn reject_unsupported(reader: &mut Reader<'_, '_, '_>, names: &[&str]) {
-    for name in names {
-        if reader.value(name).is_some() {
-            reader.unsupported_value(name);
-        }
-    }
 }

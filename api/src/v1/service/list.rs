@@ -12,10 +12,12 @@ use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_core::port::Consistency;
 use hub_core::registry::{CheckKind, Service};
+use hub_types::enums::ServiceStatus;
+use hub_types::service_view::{ServicePage, ServiceView};
 
-use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, ServiceStatus};
+use super::health_view::{HealthSummary, HealthSummaryPage, ServiceHealth, service_status};
 use super::last_checks::LastChecks;
-use super::view::{BacklogView, RoutesView, ServicePage, ServiceView};
+use super::view::{BacklogView, RoutesView, service_view};
 use crate::extract::{Caller, Params, service_name};
 use crate::hub::Hub;
 use crate::middleware::SkipNotModified;
@@ -48,7 +50,7 @@ impl Filter {
     /// Reads the `tag` and `status` parameters.
     pub(crate) fn from_params(params: &mut Params) -> Self {
         let word = params.text("status");
-        let status = word.as_deref().and_then(ServiceStatus::parse);
+        let status = word.as_deref().and_then(|word| word.parse().ok());
         if word.is_some() && status.is_none() {
             params.invalid("`status` must be passing, warning, critical or maintenance");
         }
@@ -58,7 +60,7 @@ impl Filter {
     /// Whether this service matches.
     pub(crate) fn matches(&self, service: &Service, state: &control::State) -> bool {
         self.tag.as_deref().is_none_or(|tag| service.tags.iter().any(|own| &**own == tag))
-            && self.status.is_none_or(|status| ServiceStatus::of(service, state) == status)
+            && self.status.is_none_or(|status| service_status(service, state) == status)
     }
 }
 
@@ -82,9 +84,14 @@ pub(super) async fn list(
     caller: Caller,
     params: Params,
 ) -> Result<Response, Problem> {
-    let show = |service: &Service, state: &control::State| ServiceView::new(service, state, &caller.0);
+    let show = |service: &Service, state: &control::State| service_view(service, state, &caller.0);
     let (control_read, items, next_cursor) = page(&hub, &caller, params, show).await?;
-    let page = ServicePage { items, default_max_concurrency: hub.default_max_concurrency(), next_cursor };
+    let page = ServicePage {
+        items,
+        default_max_concurrency: hub.default_max_concurrency(),
+        records_owners: control_read.state.records_owners(),
+        next_cursor,
+    };
     Ok(control_read.respond(&hub, Json(page)))
 }
 
@@ -130,7 +137,7 @@ pub(super) async fn get(
 ) -> Result<Response, Problem> {
     let (control_read, service) = find_service(&hub, &caller, &name, params).await?;
     let mut response =
-        control_read.respond(&hub, Json(ServiceView::new(&service, &control_read.state, &caller.0)));
+        control_read.respond(&hub, Json(service_view(&service, &control_read.state, &caller.0)));
     set_etag(response.headers_mut(), service.revision);
     // The status of an unchecked service is that of its breaker, which has revisions of its own.
     if service.health_check.kind == CheckKind::None && control_read.state.breakers.contains_key(&service.name)

@@ -1,7 +1,6 @@
 //! Services: registering, reading, operating.
 
 mod blocked_keys;
-mod change;
 mod command;
 mod flows;
 mod headers;
@@ -11,8 +10,11 @@ mod input;
 mod last_checks;
 mod list;
 mod operate;
-mod parse;
+mod register;
+mod remove;
+mod resolve;
 mod secret;
+mod settings_input;
 mod test_delivery;
 mod view;
 mod warnings;
@@ -20,31 +22,29 @@ mod watch;
 
 use std::sync::Arc;
 
-pub(super) use health_view::ServiceStatus;
+pub(super) use health_view::service_status;
 pub use health_view::{
     HealthSummary, HealthSummaryPage, InstanceCheck, InstanceHealth, InstanceRest, ServiceHealth,
 };
 pub(super) use list::Filter as ServiceFilter;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-pub use view::{
-    BacklogView, DeliveryView, HealthCheckView, InstanceView, RegisteredView, RetryView, Route, RoutesView,
-    SecretView, ServicePage, ServiceView, TestView, TransactionsView,
-};
+pub use view::{BacklogView, Route, RoutesView, SecretView, TestView};
 pub use watch::{ServiceChanges, ServicesWatch};
 
 use crate::hub::Hub;
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
     OpenApiRouter::new()
-        .routes(routes!(change::register))
+        .routes(routes!(register::register))
         .routes(routes!(list::list))
         .routes(routes!(watch::watch))
         .routes(routes!(list::get))
+        .routes(routes!(register::patch))
         .routes(routes!(list::routes))
         .routes(routes!(heartbeat::heartbeat))
         .routes(routes!(list::health_of_all))
-        .routes(routes!(change::deregister))
+        .routes(routes!(remove::deregister))
         .routes(routes!(list::health))
         .routes(routes!(list::backlog))
         .routes(routes!(blocked_keys::list))
@@ -54,6 +54,6 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Hub>> {
         .routes(routes!(operate::retry))
         .routes(routes!(secret::rotate_secret))
         .routes(routes!(test_delivery::test))
-        .routes(routes!(change::deregister_instance))
+        .routes(routes!(remove::deregister_instance))
         .routes(routes!(operate::maintenance))
 }

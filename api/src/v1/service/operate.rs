@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use hub_core::access::Scope;
-use hub_core::control::{Command, Formats, ServiceChange};
+use hub_core::control::{Command, ServiceChange};
 use hub_core::id::ServiceName;
 use hub_core::port::RetryScope;
 use hub_types::service::MaintenanceInput;
+use hub_types::service_view::ServiceView;
 
-use super::change::{if_match_only, instance_id, set_change_headers};
-use super::command::{ServiceRequest, authorized_service};
-use super::view::ServiceView;
+use super::command::{
+    ServiceRequest, authorized_service, if_match_only, instance_id, service_change_response,
+};
+use super::view::service_view;
 use crate::extract::{Params, if_match, read_body, service_name};
 use crate::hub::Hub;
 use crate::json;
@@ -99,7 +100,7 @@ async fn set_paused(
 ) -> Result<Response, Problem> {
     let service = own_or_managed_service(change, name)?;
     let expected = if_match_only(hub, change, params, body).await?;
-    let pause = if paused && hub.writes_formats(Formats::V0_2, hub.deadline()).await? {
+    let pause = if paused {
         ServiceChange::Pause { by: change.decided_by(Scope::ClusterAdmin), comment: change.comment() }
     } else {
         ServiceChange::SetPaused { paused }
@@ -116,10 +117,8 @@ async fn set_paused(
 fn service_response(hub: &Hub, change: &ChangeRequest, changed: ChangeResult) -> Result<Response, Problem> {
     let index = changed.index;
     let (service, ..) = changed.service()?;
-    let mut response =
-        Json(ServiceView::new(&service, &hub.view.current(), &change.caller.0)).into_response();
-    set_change_headers(hub, &mut response, &service, index);
-    Ok(response)
+    let view = service_view(&service, &hub.view.current(), &change.caller.0);
+    Ok(service_change_response(hub, index, service.revision, view))
 }
 
 /// Retry now
@@ -143,7 +142,6 @@ pub(super) async fn retry(
 ) -> Result<StatusCode, Problem> {
     let service = own_or_managed_service(&change, &name)?;
     change.require_path_only(&hub, params, body).await?;
-    hub.require_formats_for_call(Formats::V0_5).await?;
 
     let command = Command::ExpediteRetries { service: service.clone(), retries: RetryScope::All };
     change.audited(&hub, "service.retry", &service, change.propose(&hub, command, hub.deadline())).await?;

@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use hub_core::control::{Refusal, ServiceChange};
 use hub_core::error::code;
 use hub_core::id::ServiceName;
 use hub_types::service::SecretInput;
 
-use super::change::set_change_headers;
-use super::command::{ServiceRequest, authorized_service};
+use super::command::{ServiceRequest, authorized_service, service_change_response};
 use super::view::SecretView;
 use crate::extract::{Params, if_match, is_json, read_optional_body, reject_untyped_body};
 use crate::hub::Hub;
@@ -79,8 +77,7 @@ pub(super) async fn rotate_secret(
     }
     let previous_valid_until = service.secrets.iter().filter_map(|held| held.valid_until).max();
     let view = SecretView { secret, previous_valid_until, revision: service.revision };
-    let mut response = Json(view).into_response();
-    set_change_headers(&hub, &mut response, &service, index);
+    let mut response = service_change_response(&hub, index, service.revision, view);
     let no_store = axum::http::HeaderValue::from_static("no-store");
     response.headers_mut().insert(axum::http::header::CACHE_CONTROL, no_store);
     Ok(response)

@@ -1,12 +1,34 @@
 //! The settings of a registration that are accepted, but cannot take effect.
 
 use hub_core::concurrency::Shares;
+use hub_core::control::ServiceUpdate;
 use hub_core::registry::{DeliverySettings, Service};
 
 use crate::hub::Hub;
 
-/// One sentence for each. A default is never the cause: clients send defaults back as they have read them.
-pub(super) fn warnings(hub: &Hub, service: &Service) -> Vec<String> {
+/// One sentence for each, about the service as the update has left it.
+pub(super) fn warnings(hub: &Hub, service: &Service, update: &ServiceUpdate) -> Vec<String> {
+    let mut warnings = overridden(service, update);
+    warnings.extend(ineffective(hub, service));
+    warnings
+}
+
+/// The value that applies is never the cause: clients send it back as they have read it.
+fn overridden(service: &Service, update: &ServiceUpdate) -> Vec<String> {
+    let (Some(owned), Some(given)) = (&service.owners, update.given()) else { return Vec::new() };
+    let effective = service.effective_settings();
+
+    owned
+        .overridden(update.owner)
+        .filter(|(setting, _)| given.has(*setting) && !given.agrees_on(*setting, &effective))
+        .map(|(setting, by)| {
+            format!("`{setting}` does not apply as given: {} overrides it", by.with_article())
+        })
+        .collect()
+}
+
+/// A default is never the cause: clients send defaults back as they have read them.
+fn ineffective(hub: &Hub, service: &Service) -> Vec<String> {
     let Service { delivery, retry, .. } = service;
     let has_own_ceiling = delivery.max_concurrency != hub.default_max_concurrency();
 

@@ -10,12 +10,14 @@ use hub_core::control;
 use hub_core::hash::StableHash;
 use hub_core::id::ServiceName;
 use hub_core::registry::Service;
+use hub_types::enums::ServiceStatus;
+use hub_types::service_view::ServiceView;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::health_view::ServiceStatus;
+use super::health_view::service_status;
 use super::list::{Filter, READERS};
-use super::view::ServiceView;
+use super::view::service_view;
 use crate::extract::{Caller, HalfClose, Params};
 use crate::hub::{Hub, WatchTopic};
 use crate::problem::Problem;
@@ -70,7 +72,7 @@ impl ServiceWatchSource {
             let after = after.filter(|service| self.filter.matches(service, state));
             let before = before.filter(|service| self.filter.matches(service, old));
             match (before, after) {
-                (_, Some(service)) => changed.push(ServiceView::new(service, state, &self.caller.0)),
+                (_, Some(service)) => changed.push(service_view(service, state, &self.caller.0)),
                 (Some(service), None) => removed.push(service.name.clone()),
                 (None, None) => {}
             }
@@ -88,14 +90,14 @@ impl WatchSource for ServiceWatchSource {
 
     fn fingerprint(&self, state: &control::State) -> u64 {
         let hash = self.matching(state).fold(StableHash::default(), |hash, service| {
-            let status = ServiceStatus::of(service, state);
+            let status = service_status(service, state);
             hash.text(service.name.as_str()).number(service.revision).number(status as u64)
         });
         hash.finish()
     }
 
     fn view(&self, state: &control::State) -> ServicesWatch {
-        let show = |service: &Arc<Service>| ServiceView::new(service, state, &self.caller.0);
+        let show = |service: &Arc<Service>| service_view(service, state, &self.caller.0);
         ServicesWatch { index: state.revision, items: self.matching(state).map(show).collect() }
     }
 

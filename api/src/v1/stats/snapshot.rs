@@ -12,11 +12,12 @@ use hub_core::stats::{Counts, FlowCounts, NodeReport, Outboxes, Query, Range, Re
 use super::outboxes::OutboxView;
 use super::view::{NodeCoverage, ServiceStats, StatsCoverage, StatsPoint, TrafficStats};
 use crate::current_stats::{self, Polls, fetch_reports};
+use crate::enums::ServiceStatus;
 use crate::hub::Hub;
 use crate::v1::backlogs::{BacklogsAndWaits, read_backlogs};
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::limited_by::LimitedBy;
-use crate::v1::service::ServiceStatus;
+use crate::v1::service::service_status;
 use crate::v1::severity::Severity;
 
 /// The share of recent attempts that must fail for a flow to be failing.
@@ -126,7 +127,7 @@ impl Snapshot {
     pub(super) fn severity(&self, target: &ServiceName, counts: &FlowCounts) -> Option<Severity> {
         let is_down = match self.state.services.get(target) {
             Some(service) => {
-                ServiceStatus::of(service, &self.state) == ServiceStatus::Critical
+                service_status(service, &self.state) == ServiceStatus::Critical
                     || self.state.breakers.get(target).is_some_and(|breaker| breaker.is_tripped())
             }
             None => self
@@ -160,7 +161,7 @@ impl Snapshot {
         ServiceStats {
             name: name.clone(),
             mode: service.map(|service| service.delivery.mode.as_str()),
-            status: service.map(|service| ServiceStatus::of(service, &self.state)),
+            status: service.map(|service| service_status(service, &self.state)),
             checked: service.is_some_and(|service| service.health_check.kind != CheckKind::None),
             paused: service.is_some_and(|service| service.paused),
             breaker: service.is_some_and(|service| service.is_pushed()).then_some(breaker),

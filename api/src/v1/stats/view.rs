@@ -10,9 +10,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::outboxes::OutboxView;
+use crate::enums::ServiceStatus;
 use crate::v1::circuit_breaker::EffectiveState;
 use crate::v1::limited_by::LimitedBy;
-use crate::v1::service::ServiceStatus;
 use crate::v1::severity::Severity;
 
 /// The traffic of a period.

@@ -104,6 +104,7 @@ impl Coordinator {
             message_types: Vec::new(),
             metadata: None,
             tags: Vec::new(),
+            owners: None,
             label: None,
             paused: false,
             pause: None,

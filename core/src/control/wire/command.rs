@@ -13,11 +13,11 @@ use super::shared::HealthV1;
 use super::{
     KIND_ACCESS, KIND_ADMIT, KIND_CHANGE_AT, KIND_DATABASE, KIND_DEREGISTER, KIND_DEREGISTER_INSTANCE,
     KIND_EXPEDITE_RETRIES, KIND_FINISH_UPGRADE, KIND_INIT_CLUSTER, KIND_JOB_PROGRESS, KIND_OWN_CHANGE,
-    KIND_OWN_DEREGISTER, KIND_RAISE_FROM_V0_1, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME,
+    KIND_OWN_DEREGISTER, KIND_RAISE_FROM_V0_1, KIND_REGISTER, KIND_REMOVE, KIND_REMOVE_EXPIRED, KIND_RESUME,
     KIND_ROTATE_SECRET, KIND_SAGA, KIND_SCHEDULE, KIND_SET_DRAINING, KIND_SET_HEALTH, KIND_SET_MAINTENANCE,
     KIND_SET_PAUSED,
 };
-use super::{breaker_command, job, registration, topic, transaction_command};
+use super::{breaker_command, job, registration, service_update, topic, transaction_command};
 use crate::codec::{self, CodecError, Decoded, Envelope, Kind, decode_body};
 use crate::control::{Command, DatabaseCommand, ExpiredInstance, Formats, Gone, HealthChange, ServiceChange};
 use crate::id::{InstanceId, MessageId, NodeId, ServiceName};
@@ -200,6 +200,9 @@ fn decode_newer(envelope: &Envelope) -> Result<Option<Command>, CodecError> {
             let SetPausedV4 { gone, message } = decode_body(body)?;
             Some(Command::GoneForMessage(gone.into(), message))
         }
+        (KIND_REGISTER, service_update::VERSION) => {
+            Some(Command::UpdateService(Box::new(service_update::decode(body)?)))
+        }
         (KIND_SAGA, 2) => Some(Command::Saga(saga::decode_start_v2(body)?)),
         (KIND_JOB_PROGRESS, 2) => Some(Command::Job(job::decode_progress_v2(body)?)),
         _ => match registration::decode(envelope)? {
@@ -344,6 +347,7 @@ impl codec::Command for Command {
                 Envelope::required(KIND_SET_DRAINING, 1, &body)
             }
             Self::Register(registration) => registration::encode(registration),
+            Self::UpdateService(update) => service_update::encode(update),
             Self::Deregister { service, force } => deregister(service, *force),
             Self::DeregisterAt { service, force, revision } => deregister_at(service, *force, *revision),
             Self::DeregisterInstance { service, instance } => {
@@ -486,7 +490,7 @@ impl codec::Command for Command {
             Self::Job(command) => job::size_hint(command),
             Self::Saga(command) => saga::size_hint(command),
             Self::Schedule(command) => schedule::size_hint(command),
-            Self::Topic(_) | Self::Access(_) => 64 + self.encode().body.len(),
+            Self::UpdateService(_) | Self::Topic(_) | Self::Access(_) => 64 + self.encode().body.len(),
             Self::Gone(gone) | Self::GoneForMessage(gone, _) => 256 + gone.url.len(),
             Self::ChangeAt { revisions, .. } => 512 + 9 * revisions.len(),
             Self::OwnChange { revisions, .. } => 512 + 9 * revisions.as_ref().map_or(0, Vec::len),

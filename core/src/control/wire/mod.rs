@@ -2,6 +2,7 @@
 //! with.
 //!
 //! A released shape never changes. To change what is written, add a new version of its kind beside the old one.
+//! A record that keeps growing has [tagged fields](tagged) instead.
 
 mod access;
 mod breaker;
@@ -10,14 +11,18 @@ mod command;
 mod database;
 mod frozen;
 mod job;
+mod owned_service;
 mod record;
 mod registration;
 mod reply;
 mod saga;
 mod schedule;
 mod service;
+mod service_update;
+mod settings;
 mod shared;
 mod snapshot;
+mod tagged;
 mod template;
 mod topic;
 mod transaction;
@@ -79,6 +84,8 @@ pub(super) const KIND_EXPEDITE_RETRIES: Kind = 58;
 pub(super) const KIND_RAISE_FROM_V0_1: Kind = 59;
 pub(super) const KIND_REPLY: Kind = 60;
 pub(super) const KIND_REPLY_TRANSACTION: Kind = 61;
+pub(super) const KIND_REPLY_SERVICE: Kind = 62;
+pub(super) const KIND_SNAPSHOT_KEPT_SETTINGS: Kind = 69;
 pub(super) const KIND_SNAPSHOT_REPLACED_TOPICS: Kind = 70;
 pub(super) const KIND_SNAPSHOT_DISABLED_SCHEDULES: Kind = 71;
 pub(super) const KIND_SNAPSHOT_ACCESS_RULE: Kind = 72;

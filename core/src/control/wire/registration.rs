@@ -1,4 +1,5 @@
-//! Registrations as the log stores them. Each version is written only for registrations that the one before cannot express.
+//! Registrations with a value for every setting, as the log stores them. Each version is written only for
+//! registrations that the one before cannot express. New settings go into [`super::settings`].
 
 use std::sync::Arc;
 
@@ -76,7 +77,7 @@ struct RegisterV7 {
     is_own_secret: bool,
 }
 
-/// A registration with strict ordering. This version and the next imply their flags, so a later one must wrap the seventh, and store both.
+/// A registration with strict ordering. This version and the next imply their flags.
 #[derive(Serialize, Deserialize)]
 struct RegisterV8(RegisterV7);
 

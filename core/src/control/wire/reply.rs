@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::breaker::RefusedV1;
 use super::job::JobV1;
+use super::owned_service::{ServiceReplyV1, ServiceV9};
 use super::record::RecordV1;
 use super::saga::{SagaRefusedV1, SagaV1, SagaV3};
 use super::schedule::{ScheduleRefusedV1, ScheduleV1};
@@ -16,7 +17,7 @@ use super::service::{
 };
 use super::shared::{DeliveryModeV1, HealthCheckV2};
 use super::transaction::{TransactionRefusedV1, TransactionV1, TransactionV2};
-use super::{KIND_REPLY, KIND_REPLY_TRANSACTION};
+use super::{KIND_REPLY, KIND_REPLY_SERVICE, KIND_REPLY_TRANSACTION, tagged};
 use crate::codec::{self, CodecError, Envelope, decode_body};
 use crate::control::{Refusal, Reply};
 use crate::id::{MessageId, NodeId, RequestId};
@@ -230,10 +231,21 @@ impl From<ReplyV1> for Reply {
 
 impl codec::Reply for Reply {
     fn encode(&self) -> Vec<u8> {
-        let second = if let Self::Transaction(shown) = self { TransactionV2::if_needed(shown) } else { None };
-        let envelope = match second {
-            Some(second) => Envelope::required(KIND_REPLY_TRANSACTION, 1, &second),
-            None => Envelope::required(KIND_REPLY, 1, &ReplyV1::from(self)),
+        let envelope = match self {
+            Self::Transaction(shown) if let Some(second) = TransactionV2::if_needed(shown) => {
+                Envelope::required(KIND_REPLY_TRANSACTION, 1, &second)
+            }
+            Self::Service { service, created, secret }
+                if let Some(service) = ServiceV9::if_needed(service) =>
+            {
+                let secret = secret.as_deref().map(str::to_owned);
+                tagged::envelope(
+                    KIND_REPLY_SERVICE,
+                    1,
+                    &ServiceReplyV1 { service, created: *created, secret },
+                )
+            }
+            _ => Envelope::required(KIND_REPLY, 1, &ReplyV1::from(self)),
         };
         let mut out = BytesMut::new();
         envelope.write(RequestId(Uuid::nil()), &mut out);
@@ -250,6 +262,14 @@ impl codec::Reply for Reply {
             (KIND_REPLY, 1) => Ok(decode_body::<ReplyV1>(&envelope.body)?.into()),
             (KIND_REPLY_TRANSACTION, 1) => {
                 Ok(Self::Transaction(Arc::new(decode_body::<TransactionV2>(&envelope.body)?.into())))
+            }
+            (KIND_REPLY_SERVICE, 1) => {
+                let ServiceReplyV1 { service, created, secret } = tagged::decode(&envelope.body)?;
+                Ok(Self::Service {
+                    service: Arc::new(service.try_into()?),
+                    created,
+                    secret: secret.map(Into::into),
+                })
             }
             (kind, version) => Err(CodecError::Unknown { kind, version }),
         }

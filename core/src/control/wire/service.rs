@@ -1,14 +1,16 @@
 //! Frozen shapes of a whole service. Each version is written only for services that the one before cannot express.
+//! The last is in [`super::owned_service`].
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::KIND_SNAPSHOT_SERVICE;
+use super::owned_service::ServiceV9;
 use super::shared::{
     BodyFormatV1, DeliveryModeV1, DeliveryV1, HealthCheckV1, HealthCheckV2, HealthV1, LimitsV1, RetryV1,
     ServiceOptionsV1,
 };
+use super::{KIND_SNAPSHOT_SERVICE, tagged};
 use crate::codec::{CodecError, Envelope, decode_body};
 use crate::id::{InstanceId, ServiceName};
 use crate::registry::{BodyFormat, Instance, KeyOrdering, Pause, PauseCause, Secret, Service};
@@ -124,6 +126,7 @@ impl From<ServiceV1> for Service {
             message_types: service.message_types,
             metadata: service.metadata,
             tags: service.tags,
+            owners: None,
             label: None,
             paused: service.paused,
             pause: None,
@@ -340,7 +343,7 @@ impl From<ServiceV7> for Service {
     }
 }
 
-/// A service with strict ordering. This version implies the flag, so a later one must wrap the seventh, and store it.
+/// A service with strict ordering. This version implies the flag.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServiceV8(ServiceV7);
 
@@ -361,7 +364,9 @@ impl From<ServiceV8> for Service {
 
 /// A service as snapshots store it.
 pub(super) fn encode(service: &Service) -> Envelope {
-    if let Some(strict) = ServiceV8::if_needed(service) {
+    if let Some(owned) = ServiceV9::if_needed(service) {
+        tagged::envelope(KIND_SNAPSHOT_SERVICE, 9, &owned)
+    } else if let Some(strict) = ServiceV8::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 8, &strict)
     } else if let Some(labelled) = ServiceV7::if_needed(service) {
         Envelope::required(KIND_SNAPSHOT_SERVICE, 7, &labelled)
@@ -392,6 +397,7 @@ pub(super) fn decode(envelope: &Envelope) -> Result<Service, CodecError> {
         6 => decode_body::<ServiceV6>(body)?.into(),
         7 => decode_body::<ServiceV7>(body)?.into(),
         8 => decode_body::<ServiceV8>(body)?.into(),
+        9 => tagged::decode::<ServiceV9>(body)?.try_into()?,
         version => return Err(CodecError::Unknown { kind: envelope.kind, version }),
     })
 }

@@ -11,7 +11,7 @@ use crate::control::Member;
 use crate::delivery::RetryPolicy;
 use crate::id::NodeId;
 use crate::registry::{
-    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat, KeyOrdering,
+    BodyFormat, CheckKind, DeliveryMode, DeliverySettings, Health, HealthCheck, KeyFormat,
 };
 use crate::time::Timestamp;
 
@@ -88,8 +88,7 @@ impl From<HealthCheckV1> for HealthCheck {
             timeout_s: check.timeout_s,
             healthy: check.healthy,
             unhealthy: check.unhealthy,
-            deregister_after_s: None,
-            headers: None,
+            ..Self::default()
         }
     }
 }
@@ -157,7 +156,7 @@ impl From<HealthCheckV2> for HealthCheck {
             healthy: check.healthy,
             unhealthy: check.unhealthy,
             deregister_after_s: check.deregister_after_s,
-            headers: None,
+            ..Self::default()
         }
     }
 }
@@ -186,16 +185,12 @@ impl From<&DeliverySettings> for DeliveryV1 {
 impl From<DeliveryV1> for DeliverySettings {
     fn from(delivery: DeliveryV1) -> Self {
         Self {
-            mode: DeliveryMode::Push,
             path: delivery.path,
             timeout_ms: delivery.timeout_ms,
             max_concurrency: delivery.max_concurrency,
             headers: delivery.headers,
             max_age_s: delivery.max_age_s,
-            rate_per_second: None,
-            idempotency_key: KeyFormat::Bare,
-            body: BodyFormat::Envelope,
-            ordering: KeyOrdering::SkipDeadLetters,
+            ..Self::default()
         }
     }
 }
@@ -246,7 +241,7 @@ impl From<RetryV1> for RetryPolicy {
             cap_ms: retry.cap_ms,
             max_retries: retry.max_retries,
             retry_on: retry.retry_on,
-            never_on: Vec::new(),
+            ..Self::default()
         }
     }
 }

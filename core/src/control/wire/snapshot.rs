@@ -11,6 +11,7 @@ use super::access::{self, AccessRuleV1, RevocationV1};
 use super::breaker::ConfigV1;
 use super::database::DatabaseStateV1;
 use super::job::{self, JobV1};
+use super::owned_service::KeptSettingsV1;
 use super::record::RecordV1;
 use super::reply::RefusalV1;
 use super::schedule::{self, FiringV1, ScheduleV1};
@@ -21,13 +22,14 @@ use super::{
     KIND_SNAPSHOT_DATABASE, KIND_SNAPSHOT_DECISIONS, KIND_SNAPSHOT_DELETED_TOPICS,
     KIND_SNAPSHOT_DISABLED_SCHEDULES, KIND_SNAPSHOT_FIRING, KIND_SNAPSHOT_FORMATS,
     KIND_SNAPSHOT_FOUNDED_WITH, KIND_SNAPSHOT_HISTORY_LIMIT, KIND_SNAPSHOT_JOB,
-    KIND_SNAPSHOT_KEEPS_DEAD_LETTERS, KIND_SNAPSHOT_MEMBER, KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE,
-    KIND_SNAPSHOT_PUBLICATIONS_ONLY, KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REPLICA_HASH,
-    KIND_SNAPSHOT_REQUESTS, KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_AT,
-    KIND_SNAPSHOT_RESTORED_SAGAS, KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE,
-    KIND_SNAPSHOT_SERVICE, KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
+    KIND_SNAPSHOT_KEEPS_DEAD_LETTERS, KIND_SNAPSHOT_KEPT_SETTINGS, KIND_SNAPSHOT_MEMBER,
+    KIND_SNAPSHOT_ORIGINS, KIND_SNAPSHOT_PAUSE, KIND_SNAPSHOT_PUBLICATIONS_ONLY,
+    KIND_SNAPSHOT_REPLACED_TOPICS, KIND_SNAPSHOT_REPLICA_HASH, KIND_SNAPSHOT_REQUESTS,
+    KIND_SNAPSHOT_RESTORE_HOLD, KIND_SNAPSHOT_RESTORED_AT, KIND_SNAPSHOT_RESTORED_SAGAS,
+    KIND_SNAPSHOT_REVOCATION, KIND_SNAPSHOT_SAGA, KIND_SNAPSHOT_SCHEDULE, KIND_SNAPSHOT_SERVICE,
+    KIND_SNAPSHOT_SUBSCRIPTION, KIND_SNAPSHOT_TRANSACTION,
 };
-use super::{saga, service, topic};
+use super::{saga, service, tagged, topic};
 use crate::access::Revocation;
 use crate::breaker::{Config, Record};
 use crate::codec::{CodecError, Envelope, FLAG_IGNORABLE, decode_body};
@@ -97,6 +99,8 @@ impl DecisionsV1 {
             maintenance: self.maintenance.into_iter().collect(),
             pause: self.pause.map(Into::into),
             breaker: self.breaker.map(|record| Arc::new(record.into())),
+            // They follow in a part of their own.
+            settings: None,
         };
         (self.service, decisions)
     }
@@ -245,6 +249,10 @@ pub(in crate::control) fn encode_snapshot(
     for (service, decisions) in &state.decisions {
         let body = DecisionsV1::new(service, decisions);
         Envelope::required(KIND_SNAPSHOT_DECISIONS, 1, &body).write(nil, &mut out);
+        if let Some(settings) = decisions.settings.as_deref() {
+            let body = KeptSettingsV1 { service: service.to_string(), settings: settings.into() };
+            tagged::envelope(KIND_SNAPSHOT_KEPT_SETTINGS, 1, &body).write(nil, &mut out);
+        }
     }
     for transaction in state.transactions.all().values() {
         transaction_part(transaction).write(nil, &mut out);
@@ -445,6 +453,11 @@ fn decode_part(machine: &mut Machine, envelope: &Envelope) -> Result<(), CodecEr
         (KIND_SNAPSHOT_DECISIONS, 1) => {
             let (service, decisions) = decode_body::<DecisionsV1>(&envelope.body)?.into_entry();
             state.decisions.insert(service, decisions);
+        }
+        (KIND_SNAPSHOT_KEPT_SETTINGS, 1) => {
+            let KeptSettingsV1 { service, settings } = tagged::decode(&envelope.body)?;
+            let decisions = state.decisions.entry(tagged::parse(service)?).or_default();
+            decisions.settings = Some(Arc::new(settings.try_into()?));
         }
         (KIND_SNAPSHOT_REPLICA_HASH, 1) => *replica_hash = Some(decode_body(&envelope.body)?),
         (KIND_SNAPSHOT_REQUESTS, 1) => {

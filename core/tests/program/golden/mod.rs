@@ -11,6 +11,7 @@ mod labels;
 mod sagas;
 mod schedules;
 mod service_options;
+mod setting_owners;
 mod strict;
 mod topics;
 mod transaction;
@@ -363,6 +364,7 @@ fn service() -> Service {
         message_types: registration.message_types,
         metadata: registration.metadata,
         tags: registration.tags,
+        owners: None,
         label: None,
         paused: true,
         pause: None,
@@ -499,7 +501,8 @@ fn commands_of_every_release_are_read() {
         .chain(decisions::commands())
         .chain(topics::commands())
         .chain(labels::commands())
-        .chain(strict::commands());
+        .chain(strict::commands())
+        .chain(setting_owners::commands());
     let all = all.chain(sagas::commands()).chain(schedules::commands()).chain(database::commands());
     let all = all.chain(access::commands()).chain([sagas::erasure(), sagas::start_with_end()]);
     let all = all.chain([(
@@ -529,6 +532,7 @@ fn replies_of_every_release_are_read() {
         .chain(topics::replies())
         .chain(labels::replies())
         .chain(strict::replies())
+        .chain(setting_owners::replies())
         .chain(sagas::replies())
         .chain(schedules::replies());
     for (name, expected) in

@@ -57,6 +57,7 @@ fn service_of(instances: impl Iterator<Item = Instance>) -> Service {
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        owners: None,
         label: None,
         paused: false,
         pause: None,

@@ -51,8 +51,8 @@ impl<'de> Visitor<'de> for Member<'_> {
         while let Some(name) = map.next_key::<String>()? {
             let value = if is_users_json(self.0, &name) {
                 map.next_value::<Option<&RawValue>>()?.map(|json| compact(json.get())).into()
-            } else if name == "headers" || name == "subscriptions" {
-                // Headers have any name, and the metadata of a subscription is a filter.
+            } else if matches!(name.as_str(), "headers" | "owners" | "subscriptions") {
+                // Headers have any name, owners those of settings, and the metadata of a subscription is a filter.
                 map.next_value()?
             } else {
                 map.next_value_seed(Member(&name))?

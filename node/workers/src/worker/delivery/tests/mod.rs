@@ -244,6 +244,7 @@ pub(crate) fn service(name: &str, urls: &[&str]) -> Service {
         message_types: Vec::new(),
         metadata: None,
         tags: Vec::new(),
+        owners: None,
         label: None,
         paused: false,
         pause: None,
