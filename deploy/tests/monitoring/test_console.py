@@ -132,6 +132,23 @@ def test_a_paused_service(browser: Browser, nodes: list[Node]) -> None:
     assert visitor.clicks <= 4
 
 
+def test_a_limit_overrides_the_registration_until_it_is_unset(browser: Browser, nodes: list[Node]) -> None:
+    command(nodes[0], "services", "register", "labels", Service().url, "--max-concurrency", "50")
+    visitor = Visitor(opened(browser, nodes[0].rest, "/services/labels"))
+    row = visitor.page.locator("#owners tr", has_text="delivery.max_concurrency")
+
+    visitor.click(visitor.page.locator("summary", has_text="Settings"))
+    visitor.button("Limit concurrency")
+    visitor.page.fill(":popover-open input[type=number]", "2")
+    visitor.confirm()
+    expect(row.locator("[data-label=Value]")).to_have_text("2")
+    expect(row).to_contain_text("operator overrides 50 of the registration")
+
+    visitor.button("Unset")
+    visitor.confirm()
+    expect(row.locator("[data-label=Value]")).to_have_text("50")
+
+
 def test_rejected_content(browser: Browser, nodes: list[Node]) -> None:
     answers = [422]
     register(nodes[0], {"orders": Service(lambda _path: answers[0])})

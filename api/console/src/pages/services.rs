@@ -6,6 +6,7 @@ use hub_types::command;
 use hub_types::id::ServiceName;
 use hub_types::message::MessageView;
 use hub_types::raw_json::pretty;
+use hub_types::service_settings::{Setting, SettingsPatch};
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
@@ -103,6 +104,7 @@ pub(crate) async fn detail(request: PageRequest) -> Result<Page, Problem> {
             groups => Value::from_serialize(groups),
             recent => Value::from_serialize(recent),
             settings,
+            owned_settings => owned_settings(&service),
             stats,
             keys => Value::from_serialize(keys),
             largest_flows => Value::from_serialize(flows),
@@ -125,6 +127,32 @@ async fn service(request: &PageRequest, path: &str) -> Result<(Option<ApiRespons
         Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok((None, false)),
         response => Ok((Some(response?), false)),
     }
+}
+
+/// Each setting that has an owner, with its value, and with the values of other owners that it overrides.
+fn owned_settings(service: &Json) -> Vec<Value> {
+    // Metadata is JSON text already.
+    let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let row = |(name, owner): (&String, &Json)| {
+        let setting: Setting = name.parse().ok()?;
+        let pointer = setting.pointer();
+        let others = service["overridden"].as_object().into_iter().flatten();
+        let overridden: Vec<_> = others
+            .filter_map(|(owner, settings)| {
+                Some(context! { owner, value => text(settings.pointer(&pointer)?) })
+            })
+            .collect();
+        let unset = SettingsPatch { unset: [setting].into(), ..SettingsPatch::default() };
+
+        Some(context! {
+            name,
+            owner => owner.as_str(),
+            value => service.pointer(&pointer).map(text),
+            overridden,
+            unset => unset.to_json().to_string(),
+        })
+    };
+    service["owners"].as_object().into_iter().flatten().filter_map(row).collect()
 }
 
 /// The last changes of a circuit breaker, newest first. While a service is down, the hub tries it again and again. Only the last
