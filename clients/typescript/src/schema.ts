@@ -178,10 +178,7 @@ export interface components {
        * @description How long it took, in milliseconds.
        */
       duration_ms: number;
-      /**
-       * @description The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it;
-       *     `reply_cut` if the reply was too long, incomplete or not text.
-       */
+      /** @description The class of transport error, if it did not; `retry_after` if the next attempt waits because the target asked for it; `reply_cut` if the reply was too long, incomplete or not text. */
       error_class: (string | null) & (components["schemas"]["ErrorClass"] | unknown);
       /**
        * Format: int32
@@ -246,10 +243,7 @@ export interface components {
     };
     /** @description What a backfill would do now. */
     BackfillPreview: {
-      /**
-       * @description True for a new subscription: in each ordering key, these arrive before new publications. An existing one gets them at the
-       *     end of each key.
-       */
+      /** @description True for a new subscription: in each ordering key, these arrive before new publications. An existing one gets them at the end of each key. */
       in_order: boolean;
       /** @description True if it would start nothing, because the last backfill reaches as far back. */
       is_repeat: boolean;
@@ -525,10 +519,7 @@ export interface components {
       resolved_by?: string | null;
       /** @description The service. */
       service: string;
-      /**
-       * @description Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it,
-       *     slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand).
-       */
+      /** @description Whether it has followed the decision: `open`, `done`, `stuck` (its answers make no sense; the hub keeps calling it, slowly), `heuristic` (it decided on its own, against the decision) or `resolved` (by hand). */
       state: string & (components["schemas"]["BranchState"] | unknown);
       /**
        * Format: int32
@@ -569,8 +560,7 @@ export interface components {
       waiting: number;
     };
     /**
-     * @description The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the
-     *     service's own settings.
+     * @description The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the service's own settings.
      * @example {
      *       "failure_threshold": 3,
      *       "slow_ms": 2000
@@ -579,14 +569,12 @@ export interface components {
     BreakerConfigInput: {
       /**
        * Format: double
-       * @description Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
-       *     A 500, a timeout or a 429 does not count as failed here.
+       * @description Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5. A 500, a timeout or a 429 does not count as failed here.
        */
       failure_rate?: number | null;
       /**
        * Format: int32
-       * @description Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
-       *     each message.
+       * @description Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for each message.
        */
       failure_threshold?: number | null;
       /**
@@ -631,10 +619,7 @@ export interface components {
     BreakerConfigView: components["schemas"]["BreakerSettings"] & {
       /** @description Whether an operator set these settings. */
       own: boolean;
-      /**
-       * @description Whether the service registered with breaker settings. They apply unless an operator set others. If neither did, the
-       *     cluster's defaults apply.
-       */
+      /** @description Whether the service registered with breaker settings. They apply unless an operator set others. If neither did, the cluster's defaults apply. */
       registered: boolean;
     };
     /** @description A service's breaker with the evidence behind its state. */
@@ -720,14 +705,12 @@ export interface components {
     BreakerInput: {
       /**
        * Format: double
-       * @description Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5.
-       *     A 500, a timeout or a 429 does not count as failed here.
+       * @description Share of failed calls in the window that makes a node call the target unhealthy, in steps of 0.001; default 0.5. A 500, a timeout or a 429 does not count as failed here.
        */
       failure_rate?: number | null;
       /**
        * Format: int32
-       * @description Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for
-       *     each message.
+       * @description Consecutive failures that make a node call the target unhealthy; default 5. A 500 or a timeout counts once for each message.
        */
       failure_threshold?: number | null;
       /**
@@ -777,15 +760,13 @@ export interface components {
     BreakerSettings: {
       /**
        * Format: double
-       * @description Share of failed calls in the window that makes a node call the target unhealthy.
-       *     A 500, a timeout or a 429 does not count as failed here.
+       * @description Share of failed calls in the window that makes a node call the target unhealthy. A 500, a timeout or a 429 does not count as failed here.
        * @example 0.5
        */
       failure_rate: number;
       /**
        * Format: int32
-       * @description Consecutive failures that make a node call the target unhealthy. A 500 or a timeout counts once for
-       *     each message.
+       * @description Consecutive failures that make a node call the target unhealthy. A 500 or a timeout counts once for each message.
        */
       failure_threshold: number;
       /**
@@ -900,10 +881,7 @@ export interface components {
        * @description Its id.
        */
       id: string;
-      /**
-       * @description True if the target may have received it in an earlier attempt, whatever it answered. False guarantees that it never
-       *     did, and never will.
-       */
+      /** @description True if the target may have received it in an earlier attempt, whatever it answered. False guarantees that it never did, and never will. */
       may_have_arrived: boolean;
       /** @description `cancelled`. */
       status: string & (components["schemas"]["MessageStatus"] | unknown);
@@ -1197,15 +1175,12 @@ export interface components {
     };
     /** @description How messages are delivered. */
     DeliveryInput: {
-      /**
-       * @description `envelope` (the default): the body is the whole message. `content`: it is only the content, and the other fields are `ce-*`
-       *     headers, as CloudEvents has them.
-       */
+      /** @description `envelope` (the default): the body is the whole message. `content`: it is only the content, and the other fields are `ce-*` headers, as CloudEvents has them. */
       body?: components["schemas"]["BodyFormat"] | null;
       /** @description Additional headers for every delivery. The value `(hidden)` leaves a registered one as it is. */
       headers?: {
         [key: string]: string;
-      };
+      } | null;
       /** @description How the `Idempotency-Key` header is written: `bare` (the default), or `quoted`, as the IETF's draft asks for. */
       idempotency_key?: components["schemas"]["KeyForm"] | null;
       /**
@@ -1215,26 +1190,18 @@ export interface components {
       max_age_s?: number | null;
       /**
        * Format: int32
-       * @description Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The default is the nodes'
-       *     `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded before version 0.5.
+       * @description Most concurrent attempts from one node. Below this, the hub finds out what the service can take. The default is the nodes' `delivery.default_max_concurrency`: 10,000, or 200 in a cluster that was founded before version 0.5.
        */
       max_concurrency?: number | null;
-      /**
-       * @description `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health
-       *     check, breaker or rate.
-       */
+      /** @description `push` (the default): the hub calls an instance. `pull`: consumers call `receive`, and the service has no instances, health check, breaker or rate. */
       mode?: components["schemas"]["DeliveryMode"] | null;
-      /**
-       * @description `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that
-       *     is replayed, replaced or discarded. Applies to messages that are accepted from now on.
-       */
+      /** @description `skip_dead_letters` (the default of a new service): an ordering key goes on past a dead letter. `strict`: it waits until that is replayed, replaced or discarded. Applies to messages that are accepted from now on. */
       ordering?: components["schemas"]["KeyOrdering"] | null;
       /** @description Appended to the instance's URL; default `/messages`. */
       path?: string | null;
       /**
        * Format: int32
-       * @description Most deliveries a second, from all nodes together; unlimited if left out. Messages above the limit wait, and use up no
-       *     attempts.
+       * @description Most deliveries a second, from all nodes together; unlimited if left out. Messages above the limit wait, and use up no attempts. Only a patch may give 0, which lifts the limit that others have set.
        */
       rate_per_second?: number | null;
       /**
@@ -1257,10 +1224,7 @@ export interface components {
     DeliveryView: {
       /** @description What the body of a pushed message holds: `envelope` or `content`. */
       body?: string & (components["schemas"]["BodyFormat"] | unknown);
-      /**
-       * @description Additional headers for every delivery. Others than the service itself and operators see `(hidden)` instead of the
-       *     values.
-       */
+      /** @description Additional headers for every delivery. Others than the service itself and operators see `(hidden)` instead of the values. */
       headers: {
         [key: string]: string;
       };
@@ -1380,8 +1344,7 @@ export interface components {
       skipped: components["schemas"]["SkippedMessageView"][];
     };
     /**
-     * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept.
-     *     `damaged`: the node's copy of the message is damaged.
+     * @description Why a target gave no answer. `retry_after`: it asked for a pause. `reply_cut`: its reply was not kept. `damaged`: the node's copy of the message is damaged.
      * @enum {string}
      */
     ErrorClass:
@@ -1471,9 +1434,7 @@ export interface components {
       /** @description What is wrong, in one sentence. */
       explanation: string;
       /**
-       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`,
-       *     `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`,
-       *     `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
+       * @description `no_leader`, `node_away`, `node_behind`, `node_draining`, `node_check`, `replicas_differ`, `data_loss`, `transactions_paused`, `transactions_stuck`, `sagas_stuck`, `dead_letters`, `blocked_keys`, `retry`, `backlog`, `backlog_full`, `health_check`, `shared_limit`, `access_denied`, `outbox`, `refused`, `undecided`, `unknown_transactions`, or what messages wait for: `cluster_resume`, `registration`, `service_resume`, `instance` or `circuit_breaker`.
        * @example circuit_breaker
        */
       kind: string;
@@ -1508,10 +1469,7 @@ export interface components {
     FlowStats: {
       /** @description Set if an access rule has not allowed some of it: `enforce` if it has refused any. */
       denied?: (string | null) & (components["schemas"]["AccessMode"] | unknown);
-      /**
-       * @description True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has
-       *     a backlog but no registration.
-       */
+      /** @description True if 5 % of the attempts of this minute and the last failed, or if the target is critical, has an open breaker, or has a backlog but no registration. */
       failing: boolean;
       /** @description A service or, for the copies of publications, their topic. */
       sender: string;
@@ -1633,10 +1591,7 @@ export interface components {
        * @description Seconds between checks, or between heartbeats; default 10.
        */
       interval_s?: number | null;
-      /**
-       * @description `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default `http` when anything
-       *     else is given here.
-       */
+      /** @description `http`, `tcp` (a connection is enough), `ttl` (the instance sends heartbeats) or `none`; default `http` when anything else is given here. */
       kind?: components["schemas"]["HealthCheckKind"] | null;
       /** @description Path for `http`; default `/health`. */
       path?: string | null;
@@ -1888,10 +1843,7 @@ export interface components {
       died_before?: string | null;
       /** @description Dead letters only: with exactly this `error_message`; `none`: without one. */
       error?: string | null;
-      /**
-       * @description Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead letter contains this text.
-       *     Upper and lower case do not matter.
-       */
+      /** @description Their `error_message`, the `error_class` of their last attempt, or the `target_reason` of a dead letter contains this text. Upper and lower case do not matter. */
       error_contains?: string | null;
       /**
        * Format: int32
@@ -1908,10 +1860,7 @@ export interface components {
       sender?: string | null;
       /** @description For this target. To erase, a topic stands for its publications and their copies. */
       service?: string | null;
-      /**
-       * @description Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default),
-       *     `cancelled`, `expired` or `discarded`.
-       */
+      /** @description Not for dead letters. To cancel: `pending` or `retrying`, both by default. To resend: `delivered` (the default), `cancelled`, `expired` or `discarded`. */
       status?: (string | null) & (components["schemas"]["MessageStatus"] | unknown);
       /** @description Dead letters only: with exactly this `target_reason`; `none`: without one. */
       target_reason?: string | null;
@@ -2039,10 +1988,7 @@ export interface components {
       started_at: string;
       /** @description Who began it. */
       started_by: string;
-      /**
-       * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
-       *     at that service have ended.
-       */
+      /** @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts at that service have ended. */
       status: string & (components["schemas"]["JobStatus"] | unknown);
       /** @description Who stopped it. */
       stopped_by?: string | null;
@@ -2116,10 +2062,7 @@ export interface components {
       /** @description True: no deliveries, whatever the checks say. */
       maintenance: boolean;
     };
-    /**
-     * @description What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat
-     *     may have another trace and correlation id; invalid ones are ignored.
-     */
+    /** @description What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat may have another trace and correlation id; invalid ones are ignored. */
     MessageContext: {
       /** @description Becomes `metadata.correlation_id`, unless the message brings its own. */
       correlation_id?: string | null;
@@ -2207,10 +2150,7 @@ export interface components {
       metadata?: {
         [key: string]: unknown;
       } | null;
-      /**
-       * @description Messages with the same target and key are delivered one at a time, in the order of their acceptance. Not allowed with
-       *     `deliver_at` or `delay_seconds`.
-       */
+      /** @description Messages with the same target and key are delivered one at a time, in the order of their acceptance. Not allowed with `deliver_at` or `delay_seconds`. */
       ordering_key?: string | null;
       /**
        * Format: int32
@@ -2221,17 +2161,13 @@ export interface components {
       sender_service?: string | null;
       /** @description Target service. Required, unless there is a `topic`. */
       target_service?: string | null;
-      /**
-       * @description On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one with many. A repeat with
-       *     the same idempotency key may have another.
-       */
+      /** @description On whose behalf it is sent, such as a customer. A tenant with few waiting messages goes before one with many. A repeat with the same idempotency key may have another. */
       tenant?: string | null;
       /** @description The topic to publish to, instead of a `target_service`. Each subscriber gets a copy. */
       topic?: string | null;
       /**
        * Format: uuid
-       * @description The message is delivered only if this transaction commits. Not allowed in calls under `/transactions`, which already
-       *     name the transaction.
+       * @description The message is delivered only if this transaction commits. Not allowed in calls under `/transactions`, which already name the transaction.
        */
       transaction_id?: string | null;
       /**
@@ -2273,8 +2209,7 @@ export interface components {
       next_cursor: string | null;
       /**
        * Format: date-time
-       * @description Present if the search ran out of time before the page was full: it has covered the messages back to this time. It goes on
-       *     at `next_cursor`.
+       * @description Present if the search ran out of time before the page was full: it has covered the messages back to this time. It goes on at `next_cursor`.
        */
       searched_to?: string | null;
     };
@@ -2298,10 +2233,7 @@ export interface components {
       attempts?: components["schemas"]["AttemptView"][] | null;
       /** @description Unchanged, as sent. */
       content: unknown;
-      /**
-       * @description True if the token may not see what the message says: `content` and the answers to its attempts are null, and `metadata`
-       *     has only the `correlation_id`. A target does not see a message that is held, was dropped, or expired before any attempt.
-       */
+      /** @description True if the token may not see what the message says: `content` and the answers to its attempts are null, and `metadata` has only the `correlation_id`. A target does not see a message that is held, was dropped, or expired before any attempt. */
       contents_hidden?: boolean;
       /** @description The subscribers' copies, once a publication is fanned out. Left out of lists. */
       copies?: components["schemas"]["CopyView"][] | null;
@@ -2332,11 +2264,7 @@ export interface components {
        * @description No delivery attempt starts after this time.
        */
       expires_at?: string | null;
-      /**
-       * @description Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is paused),
-       *     `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call
-       *     them).
-       */
+      /** @description Why it is not tried before `retry_at`, unless that is its own schedule: `pause` (the target is paused), `circuit_breaker`, `retry_after` (all instances of the target asked for a pause) or `hub_fault` (this node cannot call them). */
       held_back_by?: (string | null) & (components["schemas"]["HeldBackBy"] | unknown);
       /**
        * Format: uuid
@@ -2514,10 +2442,7 @@ export interface components {
       rest_url: string;
       /** @description `voter` or `learner`. */
       role: string & (components["schemas"]["NodeRole"] | unknown);
-      /**
-       * @description Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or
-       *     `require`; null if not reported yet.
-       */
+      /** @description Its setting for encryption between nodes, as reported to the answering node: `off` (plaintext only), `allow` or `require`; null if not reported yet. */
       tls: (string | null) & (components["schemas"]["Encryption"] | unknown);
       /** @description Its checks that do not succeed, by name, as reported to the answering node. Its own `/health` shows all checks. */
       troubles: {
@@ -2777,10 +2702,7 @@ export interface components {
       message_ids?: (string | null)[] | null;
       /** @description The state of the message that did not allow the change. */
       message_status?: (string | null) & (components["schemas"]["MessageStatus"] | unknown);
-      /**
-       * @description `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`, once it is
-       *     decided.
-       */
+      /** @description `unknown`: the request may or may not have taken effect. For a transaction: `committed` or `aborted`, once it is decided. */
       outcome?: (string | null) & (components["schemas"]["RequestOutcome"] | unknown);
       /** @description False: the transaction should have been prepared or committed, but was rolled back. */
       prepared?: boolean | null;
@@ -2947,7 +2869,7 @@ export interface components {
       /** @description Names the manifest that manages it. If left out, an existing service keeps its label. */
       label?: string | null;
       /** @description The message types it accepts; all if empty. */
-      message_types?: string[];
+      message_types?: string[] | null;
       /** @description Any information for users and tools. */
       metadata?: {
         [key: string]: unknown;
@@ -2955,13 +2877,10 @@ export interface components {
       /** @description Its unique name. */
       name: string;
       retry?: components["schemas"]["RetryInput"] | null;
-      /**
-       * @description Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead of a random one. For
-       *     an existing service, it must be one of its valid secrets.
-       */
+      /** @description Base64 of 24 to 64 bytes, with or without `whsec_` before it. A new service gets this secret instead of a random one. For an existing service, it must be one of its valid secrets. */
       signing_secret?: string | null;
       /** @description Tags for filters. */
-      tags?: string[];
+      tags?: string[] | null;
       transactions?: components["schemas"]["TransactionsInput"] | null;
       /** @description Short form for a single instance with this URL. */
       url?: string | null;
@@ -3124,9 +3043,9 @@ export interface components {
        */
       max_retries?: number | null;
       /** @description Status codes (300 to 599) that make a dead letter at once. */
-      never_on?: number[];
+      never_on?: number[] | null;
       /** @description Additional status codes (300 to 499) that are retried. */
-      retry_on?: number[];
+      retry_on?: number[] | null;
     };
     /** @description How failed deliveries are retried. */
     RetryView: {
@@ -3157,10 +3076,7 @@ export interface components {
      *     }
      */
     RevocationInput: {
-      /**
-       * @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. For a
-       *     named issuer, write `ISSUER#SUB`.
-       */
+      /** @description All tokens issued until now that have this `sub`, or speak for this service; and all of those without `iat`. For a named issuer, write `ISSUER#SUB`. */
       subject?: string | null;
       /** @description The `jti` of one token. */
       token_id?: string | null;
@@ -3410,8 +3326,7 @@ export interface components {
       next_cursor: string | null;
       /**
        * Format: date-time
-       * @description Present if the search ran out of time before the page was full: it has covered the sagas that started since this time. It
-       *     goes on at `next_cursor`.
+       * @description Present if the search ran out of time before the page was full: it has covered the sagas that started since this time. It goes on at `next_cursor`.
        */
       searched_to?: string | null;
     };
@@ -3791,6 +3706,8 @@ export interface components {
       items: components["schemas"]["ServiceView"][];
       /** @description Where the next page starts; null at the end. */
       next_cursor: string | null;
+      /** @description Whether settings have owners, which they do once the upgrade to 0.6 is finished. */
+      records_owners?: boolean;
     };
     /** @description Why deliveries to a service are paused. */
     ServicePause: {
@@ -3805,6 +3722,31 @@ export interface components {
        * @description Since when.
        */
       since: string;
+    };
+    /**
+     * @description Settings of a service. Each is optional.
+     * @example {
+     *       "delivery": {
+     *         "max_concurrency": 2
+     *       }
+     *     }
+     */
+    ServiceSettingsInput: {
+      breaker?: components["schemas"]["BreakerInput"] | null;
+      delivery?: components["schemas"]["DeliveryInput"] | null;
+      health_check?: components["schemas"]["HealthCheckInput"] | null;
+      /** @description The message types it accepts; all if empty. */
+      message_types?: string[] | null;
+      /** @description Any information for users and tools. */
+      metadata?: {
+        [key: string]: unknown;
+      } | null;
+      retry?: components["schemas"]["RetryInput"] | null;
+      /** @description Tags for filters. */
+      tags?: string[] | null;
+      transactions?: components["schemas"]["TransactionsInput"] | null;
+      /** @description Version of the service, for information. */
+      version?: string | null;
     };
     /** @description A service or a topic, and the messages to it. */
     ServiceStats: {
@@ -3849,8 +3791,7 @@ export interface components {
       traffic: components["schemas"]["TrafficStats"];
       /**
        * Format: date-time
-       * @description Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds: since when nobody
-       *     has polled.
+       * @description Set if it pulls and has due messages, but no consumer holds one or has polled in the last 30 seconds: since when nobody has polled.
        */
       unpolled_since?: string | null;
     };
@@ -3895,6 +3836,14 @@ export interface components {
        * @example inventory
        */
       name: string;
+      /** @description By owner: the values that another owner overrides, in the form of a registration's settings. They apply again when the other unsets its own. */
+      overridden?: {
+        [key: string]: unknown;
+      };
+      /** @description Who has set each setting, such as `retry.max_retries`: `registration`, `manifest` or `operator`. Any other has its default, or was set before version 0.6. Absent until the upgrade to 0.6 is finished. */
+      owners?: {
+        [key: string]: string;
+      } | null;
       pause?: components["schemas"]["ServicePause"] | null;
       /** @description Whether deliveries are paused. */
       paused: boolean;
@@ -4077,10 +4026,7 @@ export interface components {
       started_at?: string;
       /** @description Who began it. */
       started_by?: string;
-      /**
-       * @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts
-       *     at that service have ended.
-       */
+      /** @description Its state. A `waiting` job goes on when the backlog of `waiting_for` has room or, if it cancels, when the running attempts at that service have ended. */
       status?: string & (components["schemas"]["JobStatus"] | unknown);
       /** @description Who stopped it. */
       stopped_by?: string | null;
@@ -4229,8 +4175,7 @@ export interface components {
       rate_per_second?: number | null;
       /**
        * Format: date-time
-       * @description Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or later, unless it has
-       *     had them. Needs the scope `topics:manage`.
+       * @description Starts a backfill: the subscriber also gets the stored publications that were accepted at this time or later, unless it has had them. Needs the scope `topics:manage`.
        */
       since?: string | null;
     };
@@ -4377,10 +4322,7 @@ export interface components {
      *     }
      */
     TransactionInput: {
-      /**
-       * @description Messages that travel only if it commits, as for `POST /messages`; at most 1,000. The whole request has at
-       *     most 4 MiB.
-       */
+      /** @description Messages that travel only if it commits, as for `POST /messages`; at most 1,000. The whole request has at most 4 MiB. */
       messages?: components["schemas"]["MessageInput"][];
       /** @description All participants are told it; at most 4 KiB. */
       metadata?: {
@@ -4541,13 +4483,18 @@ export interface components {
     /** @description Which versions the nodes may run, and what remains of an upgrade. */
     UpgradeView: {
       /**
+       * @description Present while a cluster that began with version 0.1 keeps all dead letters. Finishing the upgrade ends
+       *     that, even if the two versions are the same.
+       */
+      keeps_dead_letters?: boolean;
+      /**
        * @description The oldest version that a node may run once the upgrade is finished; the same if there is nothing to finish.
-       * @example 0.3.0
+       * @example 0.6.0
        */
       next_oldest_version: string;
       /**
        * @description The oldest version that a node may run. It can read everything that is written.
-       * @example 0.2.0
+       * @example 0.5.0
        */
       oldest_version: string;
       /** @description Nodes that run a version older than `next_oldest_version`. The upgrade can be finished when there are none. */
@@ -4636,12 +4583,7 @@ export interface components {
       action?: string | null;
       /** @description The reason as a sentence. */
       explanation: string;
-      /**
-       * @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`,
-       *     `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`,
-       *     `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter).
-       *     For a participant also `transactions_resume`.
-       */
+      /** @description `answer` (an attempt is running), `ack` (a consumer holds it), `consumer` (nobody has pulled it yet), `ordering_key`, `fan_out`, `backfill`, `transaction`, `sender`, `cluster_resume`, `registration`, `service_resume`, `instance`, `circuit_breaker`, `retry_after`, `hub_fault`, `schedule`, `retry`, `turn` or `replay` (it is a dead letter). For a participant also `transactions_resume`. */
       reason: string & (components["schemas"]["WaitReason"] | unknown);
       /**
        * Format: date-time
@@ -4654,10 +4596,7 @@ export interface components {
      * @enum {string}
      */
     WindowStatus: "seen" | "unused" | "unreachable" | "unsaid";
-    /**
-     * @description One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless
-     *     `status` is `seen`, only `node_id` and `status` are present.
-     */
+    /** @description One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless `status` is `seen`, only `node_id` and `status` are present. */
     WindowView: {
       counts?: components["schemas"]["CountsView"] | null;
       /**

@@ -141,8 +141,7 @@ class BreakerBacklog(TypedDict):
 
 class BreakerConfigInput(TypedDict):
     """
-    The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the
-    service's own settings.
+    The settings of one service's breaker. Those left out get their current defaults. `{}` (or only a reason) removes the service's own settings.
     """
 
     failure_rate: NotRequired[float | None]
@@ -523,8 +522,7 @@ class MaintenanceInput(TypedDict):
 
 class MessageContext(TypedDict):
     """
-    What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat
-    may have another trace and correlation id; invalid ones are ignored.
+    What the headers say for a single message, for one message of a batch. Each field defaults to the request's header. A repeat may have another trace and correlation id; invalid ones are ignored.
     """
 
     correlation_id: NotRequired[str | None]
@@ -839,8 +837,8 @@ class RetryInput(TypedDict):
     base_ms: NotRequired[int | None]
     cap_ms: NotRequired[int | None]
     max_retries: NotRequired[int | None]
-    never_on: NotRequired[list[NeverOnItem]]
-    retry_on: NotRequired[list[RetryOnItem]]
+    never_on: NotRequired[list[NeverOnItem] | None]
+    retry_on: NotRequired[list[RetryOnItem] | None]
 
 
 class RetryView(TypedDict):
@@ -1288,6 +1286,7 @@ class UpgradeView(TypedDict):
     Which versions the nodes may run, and what remains of an upgrade.
     """
 
+    keeps_dead_letters: NotRequired[bool]
     next_oldest_version: str
     oldest_version: str
     outdated_nodes: list[int]
@@ -1369,8 +1368,7 @@ WindowStatus: TypeAlias = Literal['seen', 'unused', 'unreachable', 'unsaid']
 
 class WindowView(TypedDict):
     """
-    One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless
-    `status` is `seen`, only `node_id` and `status` are present.
+    One node's view of the target, from its own calls. A node stops sending as soon as it calls the target unhealthy. Unless `status` is `seen`, only `node_id` and `status` are present.
     """
 
     counts: NotRequired[CountsView | None]
@@ -2054,12 +2052,12 @@ class RegistrationInput(TypedDict):
     health_check: NotRequired[HealthCheckInput | None]
     instances: NotRequired[list[InstanceInput]]
     label: NotRequired[str | None]
-    message_types: NotRequired[list[str]]
+    message_types: NotRequired[list[str] | None]
     metadata: NotRequired[dict[str, Any] | None]
     name: str
     retry: NotRequired[RetryInput | None]
     signing_secret: NotRequired[str | None]
-    tags: NotRequired[list[str]]
+    tags: NotRequired[list[str] | None]
     transactions: NotRequired[TransactionsInput | None]
     url: NotRequired[str | None]
     version: NotRequired[str | None]
@@ -2250,6 +2248,22 @@ class ScheduleView(TypedDict):
     warnings: NotRequired[list[str]]
 
 
+class ServiceSettingsInput(TypedDict):
+    """
+    Settings of a service. Each is optional.
+    """
+
+    breaker: NotRequired[BreakerInput | None]
+    delivery: NotRequired[DeliveryInput | None]
+    health_check: NotRequired[HealthCheckInput | None]
+    message_types: NotRequired[list[str] | None]
+    metadata: NotRequired[dict[str, Any] | None]
+    retry: NotRequired[RetryInput | None]
+    tags: NotRequired[list[str] | None]
+    transactions: NotRequired[TransactionsInput | None]
+    version: NotRequired[str | None]
+
+
 class ServiceStats(TypedDict):
     """
     A service or a topic, and the messages to it.
@@ -2298,6 +2312,8 @@ class ServiceView(TypedDict):
     message_types: list[str]
     metadata: NotRequired[dict[str, Any] | None]
     name: str
+    overridden: NotRequired[dict[str, Any]]
+    owners: NotRequired[dict[str, str]]
     pause: NotRequired[ServicePause | None]
     paused: bool
     protected: bool
@@ -2638,6 +2654,7 @@ class ServicePage(TypedDict):
     default_max_concurrency: NotRequired[int]
     items: list[ServiceView]
     next_cursor: str | None
+    records_owners: NotRequired[bool]
 
 
 class StartJobResult(TypedDict):
