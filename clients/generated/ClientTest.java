@@ -20,6 +20,7 @@ public class ClientTest {
     public static void main(String[] args) throws Exception {
         aRuleForSendersLeavesSubscribersAlone();
         registeringAnAddressKeepsTheSettings(args[0]);
+        aPatchChangesOnlyWhatItNames();
         contentKeepsItsDigits();
         aRepeatSaysSo();
         aRefusedItemOfABatchIsAProblem();
@@ -50,6 +51,16 @@ public class ClientTest {
         expect("/in", kept.getPath());
         expect(1234, kept.getTimeoutMs());
         expect(7, kept.getRatePerSecond());
+    }
+
+    static void aPatchChangesOnlyWhatItNames() throws Exception {
+        var patch = APIPatchServiceRequest.newBuilder().name(pullService("patched"));
+        var first = new ServiceSettingsInput().version("1").retry(new RetryInput().baseMs(5));
+        SERVICES.patchService(patch.serviceSettingsInput(first).build());
+
+        var second = new ServiceSettingsInput().retry(new RetryInput().maxRetries(3)).delivery(new DeliveryInput());
+        var owners = SERVICES.patchService(patch.serviceSettingsInput(second).build()).getService().getOwners();
+        expect(Set.of("delivery.mode", "retry.base_ms", "retry.max_retries", "version"), owners.keySet());
     }
 
     static void contentKeepsItsDigits() throws Exception {

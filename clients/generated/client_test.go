@@ -5,10 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"reflect"
 	"regexp"
+	"slices"
 	"testing"
 )
 
@@ -43,6 +45,24 @@ func TestARuleForSendersLeavesSubscribersAlone(t *testing.T) {
 
 	rule.Subscribers = []string{}
 	expect(t, []string{}, must(put.AccessRule(rule).Execute()).Subscribers)
+}
+
+func TestAPatchChangesOnlyWhatItNamesAndNilGivesASettingBack(t *testing.T) {
+	patch := hub.ServicesAPI.PatchService(ctx, pullService("patched"))
+	owned := func(retry RetryInput) []string {
+		var settings ServiceSettingsInput
+		settings.SetRetry(retry)
+		service := must(patch.ServiceSettingsInput(settings).Execute()).Service
+		return slices.Sorted(maps.Keys(service.GetOwners()))
+	}
+
+	var first, second RetryInput
+	first.SetBaseMs(5)
+	first.SetMaxRetries(3)
+	expect(t, []string{"delivery.mode", "retry.base_ms", "retry.max_retries"}, owned(first))
+
+	second.SetMaxRetriesNil()
+	expect(t, []string{"delivery.mode", "retry.base_ms"}, owned(second))
 }
 
 func TestATransactionBeginsAndCommits(t *testing.T) {

@@ -29,19 +29,33 @@ func (c *Client) Register(ctx context.Context, registration Registration) error 
 	if err != nil {
 		return notAccepted(err)
 	}
+	return c.changeService(ctx, c.service, http.MethodPost, "/services/register", body)
+}
 
-	var registered struct{ Warnings []string }
-	if err := c.Call(ctx, http.MethodPost, "/services/register", body, &registered); err != nil {
+// UpdateService changes only the given settings of a service, as the REST API names them. A nil value gives a
+// setting back. With the scope cluster:admin, the settings override those of manifests and registrations.
+//
+// It logs the hub's warnings about the settings.
+func (c *Client) UpdateService(ctx context.Context, name string, settings map[string]any) error {
+	if err := checkName("the service's name", name); err != nil {
+		return notAccepted(err)
+	}
+	return c.changeService(ctx, name, http.MethodPatch, "/services/"+name, settings)
+}
+
+func (c *Client) changeService(ctx context.Context, name, method, path string, body fields) error {
+	var changed struct{ Warnings []string }
+	if err := c.Call(ctx, method, path, body, &changed); err != nil {
 		return err
 	}
 
-	for _, warning := range registered.Warnings {
-		slog.WarnContext(ctx, warning, "service", c.service)
+	for _, warning := range changed.Warnings {
+		slog.WarnContext(ctx, warning, "service", name)
 	}
 	return nil
 }
 
-// body has only what the caller has set, because any setting resets those that are left out.
+// body has only what the caller has set, because any setting resets those of earlier registrations.
 func (r Registration) body(service string) (fields, error) {
 	body := fields{}
 	maps.Copy(body, r.Settings)

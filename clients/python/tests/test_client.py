@@ -98,13 +98,30 @@ def test_a_consumer_of_an_unregistered_service_fails(hub_server):
         hub_server.client("nobody").consume(receiver)
 
 
-def test_heartbeats_register_an_instance_again_that_was_removed(hub):
-    registered = hub.register("HTTP://127.0.0.1:80/hub/", health_check={"kind": "ttl", "interval_s": 1})
+def remove_instance_and_wait_for_its_return(hub, registered):
     hub.call("DELETE", f"/services/shop/instances/{registered['service']['instances'][0]['id']}")
     deadline = time.monotonic() + 60
     while not hub.call("GET", "/services/shop")["instances"]:
         assert time.monotonic() < deadline
         time.sleep(0.05)
+
+
+def test_heartbeats_register_an_instance_again_that_was_removed(hub):
+    registered = hub.register("HTTP://127.0.0.1:80/hub/", health_check={"kind": "ttl", "interval_s": 1})
+    remove_instance_and_wait_for_its_return(hub, registered)
+
+
+def test_heartbeats_that_register_again_do_not_repeat_the_warnings(hub, caplog):
+    hub.update_service("shop", version="1")
+    registered = hub.register(
+        "http://127.0.0.1:1", health_check={"kind": "ttl", "interval_s": 1}, version="2"
+    )
+
+    # Twice, so that the client has certainly read the first response.
+    for _ in range(2):
+        remove_instance_and_wait_for_its_return(hub, registered)
+
+    assert caplog.text.count("`version` does not apply") == 1
 
 
 def test_the_async_client_sends_in_every_way(hub_server):

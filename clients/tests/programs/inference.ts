@@ -32,6 +32,9 @@ new Receiver({ database })
 
 (await hub.request("a", "t", null, { reply: z.string() })).trim();
 await hub.sendBatch([{ topic: "a", message_type: "t", content: 1 }]);
+await hub.updateService("a", { delivery: { max_concurrency: null }, retry: null, tags: null });
+// @ts-expect-error -- An address is no setting.
+await hub.updateService("a", { url: "http://a.test" });
 
 const other = await DrizzleDatabase.open(drizzlePostgresJs(""), hub);
 await other.transaction((tx) => tx.select().from(schema.hubInbox));

@@ -114,11 +114,26 @@ export class Hub {
         name: this.service,
       });
     const registered = await register();
+    this.#warnAboutSettings(registered);
     if (registration.url && registered.service.health_check.kind === "ttl") {
       this.close();
       this.#heartbeats = startHeartbeats(this.#transport, registered.service, registration.url, register);
     }
     return registered;
+  }
+
+  /**
+   * Changes only the given settings of a service. `null` gives a setting back.
+   *
+   * With the scope `cluster:admin`, they override those of manifests and registrations.
+   */
+  async updateService(
+    name: string,
+    settings: Schemas["ServiceSettingsInput"],
+  ): Promise<Schemas["RegisteredView"]> {
+    const updated = await this.call<Schemas["RegisteredView"]>("PATCH", path("services", name), settings);
+    this.#warnAboutSettings(updated);
+    return updated;
   }
 
   /** Creates a topic, unless it exists. */
@@ -228,6 +243,10 @@ export class Hub {
   /** @internal */
   get logger(): Logger {
     return this.#transport.logger;
+  }
+
+  #warnAboutSettings({ service, warnings = [] }: Schemas["RegisteredView"]): void {
+    for (const warning of warnings) this.logger.warn(`service ${service.name}: ${warning}`);
   }
 
   #send(call: SendCall): Promise<string> {

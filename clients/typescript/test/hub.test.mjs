@@ -8,7 +8,7 @@ import { setTimeout } from "node:timers/promises";
 import { Hub, Receiver } from "message-hub";
 import { HubServer } from "message-hub/testing";
 
-import { pullService } from "./support.mjs";
+import { pullService, recordingLogger, until } from "./support.mjs";
 
 const server = await HubServer.start();
 after(() => server.close());
@@ -178,6 +178,24 @@ test("heartbeats register an instance again that was removed", { timeout: 60_000
     ({ instances } = await hub.call("GET", "/services/alive"));
   } while (instances.length === 0);
   assert.equal(instances[0].url, service.instances[0].url);
+});
+
+test("heartbeats that register again do not repeat the warnings", async (t) => {
+  const logger = recordingLogger();
+  const hub = new Hub({ service: "warned", url: server.url, token: server.token, logger });
+  t.after(() => hub.close());
+  const url = "http://127.0.0.1:1";
+  await hub.register({ url });
+  await hub.updateService("warned", { version: "1" });
+
+  const { service } = await hub.register({ url, health_check: { kind: "ttl", interval_s: 1 }, version: "2" });
+  // Twice, so that the client has certainly read the first response.
+  for (let removals = 0; removals < 2; removals++) {
+    await hub.call("DELETE", `/services/warned/instances/${service.instances[0].id}`);
+    await until(async () => (await hub.call("GET", "/services/warned")).instances.length > 0);
+  }
+
+  assert.equal(logger.warnings.filter((text) => text.includes("`version` does not apply")).length, 1);
 });
 
 test("a batch is accepted whole or not at all, and once for its key", async () => {

@@ -17,6 +17,7 @@ from ._errors import HubError
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import AsyncTransport
+from ._warnings import warn_about_settings
 from .types import (
     MessageInput,
     RegisteredView,
@@ -25,6 +26,7 @@ from .types import (
     SagaView,
     ScheduleInput,
     ScheduleView,
+    ServiceSettingsInput,
 )
 
 ReplyT = TypeVar("ReplyT")
@@ -129,8 +131,18 @@ class AsyncHub:
         """
         call = _calls.register(self.service, url, settings)
         registered: RegisteredView = await self._transport.run(call)
+        warn_about_settings(registered)
         self._heartbeats.start(call, registered)
         return registered
+
+    async def update_service(self, name: str, **settings: Unpack[ServiceSettingsInput]) -> RegisteredView:
+        """Changes only the given settings of a service. `None` gives a setting back.
+
+        With the scope `cluster:admin`, they override those of manifests and registrations.
+        """
+        updated: RegisteredView = await self._transport.run(_calls.update_service(name, settings))
+        warn_about_settings(updated)
+        return updated
 
     async def create_topic(self, topic: str) -> None:
         """Creates a topic, unless it exists."""

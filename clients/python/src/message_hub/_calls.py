@@ -27,6 +27,7 @@ from .types import (
     SagaEndInput,
     SagaStepInput,
     ScheduleInput,
+    ServiceSettingsInput,
     TransactionsInput,
 )
 
@@ -55,6 +56,7 @@ class MessageOptions(TypedDict, total=False):
     keep_reply: bool
 
 
+# Not derived from `ServiceSettingsInput`, whose lists and dicts would refuse a tuple or a `Mapping`.
 class ServiceSettings(TypedDict, total=False):
     """The optional fields of a registration, as the REST API names them."""
 
@@ -234,6 +236,10 @@ def register(service: str, url: str | None, settings: ServiceSettings) -> Call:
     if url is None and not settings:
         raise ValueError('register needs a URL, or delivery={"mode": "pull"}')
     return Call("POST", "/services/register", {"name": service, "url": url, **settings})
+
+
+def update_service(name: str, settings: ServiceSettingsInput) -> Call:
+    return Call("PATCH", path("services", name), settings)
 
 
 def heartbeat(registered: RegisteredView, url: str | None) -> tuple[Call, float] | None:

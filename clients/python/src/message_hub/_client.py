@@ -18,6 +18,7 @@ from ._exits import run_consumer
 from ._heartbeats import Heartbeats
 from ._receiver import Receiver
 from ._transport import Transport
+from ._warnings import warn_about_settings
 from .types import (
     MessageInput,
     RegisteredView,
@@ -26,6 +27,7 @@ from .types import (
     SagaView,
     ScheduleInput,
     ScheduleView,
+    ServiceSettingsInput,
 )
 
 ReplyT = TypeVar("ReplyT")
@@ -134,8 +136,18 @@ class Hub:
         """
         call = _calls.register(self.service, url, settings)
         registered: RegisteredView = self._transport.run(call)
+        warn_about_settings(registered)
         self._heartbeats.start(call, registered)
         return registered
+
+    def update_service(self, name: str, **settings: Unpack[ServiceSettingsInput]) -> RegisteredView:
+        """Changes only the given settings of a service. `None` gives a setting back.
+
+        With the scope `cluster:admin`, they override those of manifests and registrations.
+        """
+        updated: RegisteredView = self._transport.run(_calls.update_service(name, settings))
+        warn_about_settings(updated)
+        return updated
 
     def create_topic(self, topic: str) -> None:
         """Creates a topic, unless it exists."""

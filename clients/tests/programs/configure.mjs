@@ -1,0 +1,15 @@
+// Makes the call ACTION, `register` or `update`, with the SETTINGS of a SERVICE, like configure.py.
+
+import { Hub, NotAcceptedError } from "message-hub";
+
+const { ACTION, SERVICE, SETTINGS } = process.env;
+const settings = JSON.parse(SETTINGS);
+const logger = { warn: (text) => console.log("WARNING", text), error: console.error };
+
+try {
+  if (ACTION === "register") await new Hub({ service: SERVICE, logger }).register(settings);
+  else await new Hub({ service: "operator", logger }).updateService(SERVICE, settings);
+} catch (error) {
+  if (!(error instanceof NotAcceptedError)) throw error;
+  console.log("refused:", ...error.errors.map(({ pointer }) => pointer));
+}
