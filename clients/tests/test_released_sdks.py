@@ -1,0 +1,52 @@
+"""The SDKs of the last release pass their own tests of the client against this hub."""
+
+import os
+import shutil
+import sys
+
+import pytest
+
+from support import ROOT, USER_ENV, run
+
+pytestmark = pytest.mark.skipif(os.environ.get("HUB_LONG") != "1", reason="runs only with HUB_LONG=1")
+
+
+@pytest.fixture(scope="module")
+def clients(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("released")
+    run("bash", "-o", "pipefail", "-c", 'bash .ci/released source clients | tar -x -C "$0"', folder, cwd=ROOT)
+    return folder / "clients"
+
+
+@pytest.fixture
+def env():
+    return USER_ENV | {"MESSAGE_HUB_BIN": shutil.which("message-hub")}
+
+
+def test_the_released_python_sdk_works_with_this_hub(clients, env):
+    pytest_command = [sys.executable, "-m", "pytest", "-p", "message_hub.pytest_plugin"]
+    env["PYTHONPATH"] = str(clients / "python/src")
+
+    run(*pytest_command, "tests/test_client.py", cwd=clients / "python", env=env)
+
+
+def test_the_released_typescript_sdk_works_with_this_hub(clients, env):
+    package = clients / "typescript"
+    (package / "node_modules").symlink_to(ROOT / "clients/typescript/node_modules")
+    run(package / "node_modules/.bin/tsc", "--noCheck", "--declaration", "false", cwd=package)
+
+    run("node", "--test", "test/hub.test.mjs", cwd=package, env=env)
+
+
+def test_the_released_go_sdk_works_with_this_hub(server, clients):
+    shutil.copytree(clients / "tests/programs/go/calls", clients / "go/calls")
+    go = run("bash", ".ci/tool", "go", cwd=ROOT)
+    # The settings of .ci/go, which has compiled the standard library with them.
+    build = {
+        "GOCACHE": str(ROOT / ".ci/cache/go-build"),
+        "GOFLAGS": "-race -trimpath",
+        "CGO_ENABLED": "1",
+        "CC": "cc",
+    }
+
+    run(go, "test", "-count=1", "./calls", cwd=clients / "go", env=USER_ENV | server.env | build)
