@@ -5,6 +5,7 @@ mod fair_queues;
 mod freeze;
 mod listing;
 pub mod memory;
+mod migration;
 pub mod outgoing;
 pub mod postgres;
 mod projection_json;
@@ -18,4 +19,5 @@ pub mod suite;
 mod throttle;
 
 pub use fair_queues::ScheduledLimit;
+pub use migration::IncompatibleMigration;
 pub use server_url::ServerUrl;

@@ -31,7 +31,7 @@ pub const fn code_of(error: &SetupError) -> Code {
         SetupError::Login { .. } => code::DATABASE_LOGIN,
         SetupError::TooOld { .. } => code::DATABASE_OLD,
         SetupError::Encoding { .. } => code::DATABASE_ENCODING,
-        SetupError::SchemaTooNew { .. } => code::DATABASE_NEWER,
+        SetupError::SchemaTooNew { .. } | SetupError::Incompatible(_) => code::DATABASE_NEWER,
         SetupError::MigrationMismatch(_) | SetupError::ForeignTables(_) => code::DATABASE_FOREIGN,
         SetupError::UnfinishedCopy => code::COPY_UNFINISHED,
         SetupError::PreparedStatements(_) => code::DATABASE_POOLER,

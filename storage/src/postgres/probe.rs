@@ -11,7 +11,7 @@ use super::connector::Connector;
 use super::error::{PgError, execute_command};
 use super::session::{self, Isolation, Purpose, SessionKind};
 use super::setup::{self, SetupError};
-use super::{schema_v0_3, schema_v0_4, write_blockers};
+use super::{migrations, write_blockers};
 use crate::ServerUrl;
 
 /// The first query.
@@ -94,9 +94,7 @@ async fn inspect(connection: &mut PgConnection, session: SessionKind) -> Result<
         return Err(SetupError::TooOld { found: server });
     }
     setup::check_encoding(connection).await?;
-    let lacks_additions =
-        !schema_v0_3::is_installed(connection).await? || !schema_v0_4::is_installed(connection).await?;
-    let pending_migrations = setup::pending_migrations(connection).await?.max(lacks_additions.into());
+    let pending_migrations = migrations::count_pending(connection).await?;
     let can_create_partitions: bool = sqlx::query_scalar(setup::CAN_CREATE_PARTITIONS)
         .fetch_one(&mut *connection)
         .await

@@ -1,4 +1,4 @@
-//! Gives ordering keys their heads. Triggers mark each key that gains or loses a row (`sql/ordering_schema.sql`), so no writer
+//! Gives ordering keys their heads. Triggers mark each key that gains or loses a row (`0012_ordering_deliveries.sql`), so no writer
 //! locks a key. One task on each node processes the marks: after this node's keyed writes, and every second for those of nodes
 //! that died. The statement that ends a delivered head promotes its successor itself, which saves a round trip.
 

@@ -4,7 +4,7 @@
 //! statement runs in a transaction that brings its own settings. A session that ends with its connection is set up once, which
 //! saves two round trips for each statement.
 
-use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, PgTransaction, Row as _};
+use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 
 /// Every statement is planned once and should use indexes. But the server would scan a table that is still small, and keep that
 /// plan while the table grows, so such plans are disabled. Parallel plans are disabled, because starting a process takes longer
@@ -156,11 +156,4 @@ pub(super) fn begin_long() -> String {
          SET LOCAL client_min_messages = warning; SET LOCAL timezone = 'UTC'; \
          SELECT set_config('synchronous_commit', {DURABLE_COMMIT}, true)"
     )
-}
-
-/// Begins to change the schema. One hub does that at a time, and then sees what the others have done.
-pub(super) async fn begin_schema_change(connection: &mut PgConnection) -> sqlx::Result<PgTransaction<'_>> {
-    let mut transaction = connection.begin_with(AssertSqlSafe(begin_long())).await?;
-    transaction.execute("SELECT pg_advisory_xact_lock(4854, 1)").await?;
-    Ok(transaction)
 }

@@ -2,17 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use sqlx::migrate::MigrateError;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
 use uuid::Uuid;
 
 use super::connector::Connector;
 use super::error::PREPARED_STATEMENT_CODES;
-use super::migrations::{MIGRATIONS, relation_names};
+use super::migrations;
 use super::session::{self, SessionKind};
-use super::{partition_functions, schema_v0_3, schema_v0_4, views};
-use crate::ServerUrl;
 use crate::copy::Origin;
+use crate::{IncompatibleMigration, ServerUrl};
 
 /// The oldest version that works, and the oldest one without a warning.
 pub(super) const MIN_VERSION: i32 = 130_000;
@@ -32,13 +30,9 @@ pub(super) const CAN_CREATE_PARTITIONS: &str = "SELECT coalesce((SELECT p.prosec
      OR has_schema_privilege(current_schema(), 'CREATE') \
       AND coalesce((SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = to_regclass('messages')), true)";
 /// What to do if they cannot.
-pub(super) const PARTITION_RIGHTS_HINT: &str =
-    "the user may not create upcoming partitions: run `message-hub migrate` as the owner of the tables";
+pub(super) const PARTITION_RIGHTS_HINT: &str = "the user may not create upcoming partitions: it needs EXECUTE on hub_make_partitions, which must be SECURITY DEFINER";
 
 pub(super) const ADVANCE_SEQUENCES: &str = include_str!("sql/advance_sequences.sql");
-
-/// The hub numbers its migrations from 1. The tools of sqlx use the date and time.
-const MAX_MIGRATION: i64 = 10_000_000;
 
 /// Why a database cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +68,7 @@ pub enum SetupError {
         /// Its encoding.
         found: String,
     },
-    /// A newer version of the hub migrated the database.
+    /// The table `_sqlx_migrations` has a migration that this version does not know.
     #[error(
         "the database was migrated by a newer version: it has migration {found}, this version knows up to {latest}"
     )]
@@ -84,7 +78,10 @@ pub enum SetupError {
         /// The last known migration.
         latest: i64,
     },
-    /// A known migration was applied in a different form, or not completely.
+    /// A newer version of the hub changed the schema in a way that this one cannot work with.
+    #[error("the database was migrated by a newer version: {0}")]
+    Incompatible(#[from] IncompatibleMigration),
+    /// The tables differ from what their migrations say.
     #[error("the database's tables are not those of this version: {0}")]
     MigrationMismatch(String),
     /// Another program has created tables with names that the hub needs.
@@ -199,22 +196,13 @@ pub(super) async fn prepare_connection(
     }
     match check_encoding(connection).await {
         // An earlier version accepted this database, and it holds messages.
-        Err(error @ SetupError::Encoding { .. }) if !applied_migrations(connection).await?.is_empty() => {
+        Err(error @ SetupError::Encoding { .. }) if migrations::is_hub_database(connection).await? => {
             tracing::warn!(%error, "messages that the database cannot encode are refused; move to a UTF8 database");
         }
         checked => checked?,
     }
-    let applied = migrate(connection).await?;
-    // For the operator, these additions are a migration like any other.
-    let applied = applied.max(schema_v0_3::install(connection).await?.into());
-    let applied = applied.max(schema_v0_4::install(connection).await?.into());
-    // If the server is read-only now, the next start tries again.
-    if let Err(error) = partition_functions::update(connection).await {
-        tracing::warn!(%error, "the functions that create upcoming partitions are not those of this version");
-    }
-    if let Err(error) = views::install(connection).await {
-        tracing::warn!(%error, "the views for reports are not those of this version");
-    }
+    let applied = migrations::apply_pending(connection).await?;
+
     let id: Uuid = sqlx::query_scalar("SELECT id FROM database_id")
         .fetch_one(&mut *connection)
         .await
@@ -286,74 +274,6 @@ async fn copy_origin(connection: &mut PgConnection) -> Result<Option<Origin>, Se
     .transpose()
 }
 
-async fn migrate(connection: &mut PgConnection) -> Result<usize, SetupError> {
-    let missing = pending_migrations(connection).await?;
-    if missing > 0 {
-        let latest = latest_migration();
-        let mut transaction = session::begin_schema_change(connection).await.map_err(setup_error)?;
-        MIGRATIONS
-            .run_direct(None, &mut *transaction, false)
-            .await
-            .map_err(|error| migrate_error(error, latest))?;
-        transaction.commit().await.map_err(setup_error)?;
-    }
-    Ok(missing)
-}
-
-fn latest_migration() -> i64 {
-    MIGRATIONS.iter().map(|migration| migration.version).max().unwrap_or(0)
-}
-
-/// Returns how many migrations the database lacks, if they can be applied.
-pub(super) async fn pending_migrations(connection: &mut PgConnection) -> Result<usize, SetupError> {
-    check_schema(connection).await?;
-
-    // In this order: a hub that migrates meanwhile commits its tables together with their migration.
-    let tables = existing_tables(connection).await?;
-    let before = applied_migrations(connection).await?;
-    if before.is_empty() && !tables.is_empty() {
-        return Err(SetupError::ForeignTables(tables));
-    }
-    if let Some(found) = before.iter().copied().find(|version| !MIGRATIONS.version_exists(*version)) {
-        return Err(SetupError::SchemaTooNew { found, latest: latest_migration() });
-    }
-    Ok(MIGRATIONS.iter().filter(|migration| !before.contains(&migration.version)).count())
-}
-
-async fn check_schema(connection: &mut PgConnection) -> Result<(), SetupError> {
-    let unusable_path = "SELECT current_setting('search_path') WHERE current_schema() IS NULL";
-    let found = sqlx::query_scalar(unusable_path).fetch_optional(connection).await.map_err(setup_error)?;
-    found.map_or(Ok(()), |path| Err(SetupError::NoSchema(path)))
-}
-
-/// Returns which of the names that the hub needs are taken.
-async fn existing_tables(connection: &mut PgConnection) -> Result<Vec<String>, SetupError> {
-    let existing = "SELECT c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-         WHERE n.nspname = current_schema() AND c.relname = ANY ($1) ORDER BY 1";
-    sqlx::query_scalar(existing).bind(relation_names()).fetch_all(connection).await.map_err(setup_error)
-}
-
-/// Returns the versions of the applied migrations.
-async fn applied_migrations(connection: &mut PgConnection) -> Result<Vec<i64>, SetupError> {
-    let table = "SELECT n.nspname = current_schema() FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-         WHERE c.oid = to_regclass('_sqlx_migrations')";
-    let found = sqlx::query_scalar(table).fetch_optional(&mut *connection).await.map_err(setup_error)?;
-    let Some(is_in_own_schema) = found else { return Ok(Vec::new()) };
-
-    let applied = "SELECT version, to_regproc('hub_id_at') IS NOT NULL FROM _sqlx_migrations WHERE success ORDER BY version";
-    let applied: Vec<(i64, bool)> =
-        sqlx::query_as(applied).fetch_all(connection).await.map_err(setup_error)?;
-
-    // Every program that uses sqlx has a table of this name.
-    if applied.iter().all(|(version, has_hub_schema)| *has_hub_schema && *version <= MAX_MIGRATION) {
-        Ok(applied.into_iter().map(|(version, _)| version).collect())
-    } else if is_in_own_schema {
-        Err(SetupError::ForeignTables(vec!["_sqlx_migrations".to_owned()]))
-    } else {
-        Ok(Vec::new())
-    }
-}
-
 fn connect_error(address: &str, error: &sqlx::Error) -> SetupError {
     let address = address.to_owned();
     let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default().into_owned();
@@ -372,17 +292,6 @@ pub(super) fn setup_error(error: sqlx::Error) -> SetupError {
         "42501" => SetupError::Denied(error.to_string()),
         code if PREPARED_STATEMENT_CODES.contains(&code) => SetupError::PreparedStatements(error.to_string()),
         _ => SetupError::Failed(error.to_string()),
-    }
-}
-
-fn migrate_error(error: MigrateError, latest: i64) -> SetupError {
-    match error {
-        MigrateError::VersionMissing(found) => SetupError::SchemaTooNew { found, latest },
-        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => setup_error(error),
-        other @ (MigrateError::VersionMismatch(_) | MigrateError::Dirty(_)) => {
-            SetupError::MigrationMismatch(other.to_string())
-        }
-        other => SetupError::Failed(other.to_string()),
     }
 }
 

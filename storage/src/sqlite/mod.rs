@@ -21,6 +21,7 @@ mod feed;
 mod folder;
 mod idempotency;
 mod machine;
+mod migrations;
 mod pin;
 mod read;
 mod record;

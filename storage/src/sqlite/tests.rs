@@ -492,6 +492,22 @@ async fn a_copy_that_is_not_what_was_sent_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_snapshot_that_needs_a_newer_version_is_refused_and_changes_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut leader = open(&folder.path().join("leader")).await.unwrap();
+    apply(&mut leader, 1..=2).await;
+    execute(&leader, "INSERT INTO message_hub_migrations VALUES (900, '0900_new', '99.0.0')").await;
+    let snapshot = save(&*leader.snapshot().await.unwrap(), folder.path());
+    let mut follower = open(&folder.path().join("follower")).await.unwrap();
+
+    let error = follower.install(snapshot).await.unwrap_err();
+
+    assert!(error.to_string().contains("needs message-hub 99.0.0"), "{error}");
+    close(follower).await;
+    assert_eq!(open(&folder.path().join("follower")).await.unwrap().applied().index, 0);
+}
+
+#[tokio::test]
 async fn a_copy_whose_open_rows_are_damaged_changes_nothing() {
     let source = tempfile::tempdir().unwrap();
     let target = tempfile::tempdir().unwrap();

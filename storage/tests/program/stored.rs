@@ -129,7 +129,7 @@ async fn connect(folder: &Path) -> SqliteConnection {
     SqliteConnection::connect_with(&options).await.unwrap()
 }
 
-/// Leaves out the columns that later versions add without a migration.
+/// Leaves out the columns that later versions add.
 const RELEASED_COLUMNS: &str = "SELECT name FROM pragma_table_info(?) \
      WHERE name NOT IN ('twin', 'ordering_key', 'extras', 'place', 'own_due') ORDER BY cid";
 

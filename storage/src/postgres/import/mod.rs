@@ -16,6 +16,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use super::clock_offset::ClockOffset;
 use super::connector::Connector;
 use super::error::{PgError, execute_command, with_deadline};
+use super::migrations;
 use super::session::{self, SessionKind};
 use super::setup::{self, SetupError};
 use crate::copy::{CopyProgress, Origin};
@@ -92,7 +93,7 @@ impl Import {
     ) -> Result<DestinationState, ImportError> {
         let (mut connection, _) = connect(url, clock).await?;
         let deadline = clock.instant() + BATCH_TIMEOUT;
-        with_timeout(clock.instant() + BATCH_TIMEOUT, setup::pending_migrations(&mut connection)).await?;
+        with_timeout(clock.instant() + BATCH_TIMEOUT, migrations::count_pending(&mut connection)).await?;
         let state = destination::inspect(&mut connection, origin, deadline).await?;
         if !matches!(state, DestinationState::Finished(_)) {
             ensure_no_hubs(&mut connection, deadline).await?;

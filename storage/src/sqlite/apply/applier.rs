@@ -17,10 +17,11 @@ use super::hash::EntryHash;
 use super::key_locks::KeyLocks;
 use super::scan::IndexScanner;
 use super::working_set::WorkingSet;
+use crate::migration::Migration;
 use crate::sqlite::command::Insert;
-use crate::sqlite::database;
 use crate::sqlite::error::DbError;
 use crate::sqlite::idempotency::IdempotencyIndex;
+use crate::sqlite::migrations;
 use crate::sqlite::table::backlog::Counters;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease, TargetKey, UNREPORTED_ERROR};
 use crate::sqlite::table::messages::RowUpdate;
@@ -46,8 +47,8 @@ pub(in crate::sqlite) struct MachineState {
     pub(in crate::sqlite) backlog: BTreeMap<ServiceName, Counters>,
     /// The waiting times of targets that were looked up.
     pub(in crate::sqlite) first_due_bounds: HashMap<ServiceName, FirstDueBound>,
-    /// The highest version that this process has marked the database with.
-    pub(in crate::sqlite) marked_version: usize,
+    /// The migrations that log entries have asked this process for, so that it looks for each only once.
+    pub(in crate::sqlite) ensured_migrations: BTreeSet<i64>,
     /// `None` until the database has the tables of version 0.4.
     pub(in crate::sqlite) retention: Option<Retention>,
     pub(in crate::sqlite) key_locks: KeyLocks,
@@ -112,11 +113,11 @@ impl Applier<'_> {
         self.set.take_all().write(session.sql()).await
     }
 
-    /// Keeps earlier releases from opening the database, before it gets data that they would misread.
-    pub(super) async fn raise_version(&mut self, version: usize) -> Result<(), DbError> {
-        if self.machine.marked_version < version {
-            database::raise_version(self.connection.transaction().await?.sql(), version).await?;
-            self.machine.marked_version = version;
+    /// Applies a migration that the current entry needs, unless the database has it.
+    pub(super) async fn migrate(&mut self, migration: &Migration) -> Result<(), DbError> {
+        if !self.machine.ensured_migrations.contains(&migration.number()) {
+            migrations::ensure(self.connection.transaction().await?.sql(), migration).await?;
+            self.machine.ensured_migrations.insert(migration.number());
         }
         Ok(())
     }
@@ -308,6 +309,7 @@ impl MachineState {
         Self {
             backlog: counters.collect(),
             first_due_bounds: HashMap::new(),
+            ensured_migrations: BTreeSet::new(),
             key_locks: KeyLocks::default(),
             ..*self
         }

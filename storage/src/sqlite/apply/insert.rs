@@ -12,8 +12,8 @@ use hub_core::time::Timestamp;
 use super::applier::Applier;
 use super::working_set::CachedMessage;
 use crate::sqlite::command::{Insert, Item};
-use crate::sqlite::database;
 use crate::sqlite::error::DbError;
+use crate::sqlite::migrations;
 use crate::sqlite::table::deliveries::{DeliveryRow, Lease};
 use crate::sqlite::table::idempotency::{KeyRow, scoped_key};
 use crate::sqlite::table::messages::{MessageState, RowUpdate};
@@ -27,7 +27,7 @@ impl Applier<'_> {
         }
         if insert.has_compressed_content() {
             self.upgrade_to_v0_4().await?;
-            self.raise_version(database::V0_5_VERSION).await?;
+            self.migrate(&migrations::COMPRESSION_MARK).await?;
         }
 
         self.load_backlog_ages(&insert).await?;

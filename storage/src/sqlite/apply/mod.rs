@@ -38,9 +38,9 @@ pub(super) use working_set::WorkingSet;
 use self::applier::Applier;
 use self::hash::EntryHash;
 use super::command::{Command, Item, Reply};
-use super::database;
 use super::error::DbError;
 use super::idempotency::IdempotencyIndex;
+use super::migrations;
 use super::write_connection::WriteConnection;
 
 /// The effects of applied entries on the delivery queue of this node.
@@ -134,7 +134,7 @@ pub(super) async fn entries(
         let mut entry_replies = Vec::with_capacity(entry.commands.len());
         for submitted in entry.commands {
             if submitted.command.stores_v0_3_data() {
-                applier.raise_version(database::V0_3_VERSION).await?;
+                applier.migrate(&migrations::ORDERING_MARK).await?;
             }
 
             entry_replies.push(match submitted.command {

@@ -10,8 +10,8 @@ use hub_core::port::SweepReport;
 use super::applier::Applier;
 use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::command::{Insert, Item, TrimHistory};
-use crate::sqlite::database;
 use crate::sqlite::error::DbError;
+use crate::sqlite::migrations;
 use crate::sqlite::table::retention::{self, Retention};
 use crate::sqlite::table::{messages, tombstones};
 
@@ -96,11 +96,12 @@ impl Applier<'_> {
         if is_upgrade {
             // These are the last keys that go into the old table.
             self.flush().await?;
+            self.migrate(&migrations::ORDERING_MARK).await?;
+            self.migrate(&migrations::RETENTION).await?;
         }
 
         let mut session = self.connection.transaction().await?;
         if is_upgrade {
-            database::add_v0_4_schema(session.sql()).await?;
             self.idempotency.check_old_table(session.sql()).await?;
         }
         retention::write(session.sql(), value).await

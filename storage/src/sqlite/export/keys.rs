@@ -9,7 +9,7 @@ use crate::copy::StoredKey;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::idempotency::{self, KeyRow, ScopedKey};
 use crate::sqlite::table::idempotency_log;
-use crate::sqlite::{column, database};
+use crate::sqlite::{column, migrations};
 
 /// Maximum number of keys in one batch.
 const MAX_BATCH_KEYS: u32 = 2_000;
@@ -46,7 +46,7 @@ impl KeyCursor {
     pub(super) async fn open(connection: &mut SqliteConnection) -> Result<Self, DbError> {
         let old_count = count(connection, "SELECT count(*) FROM idempotency NOT INDEXED").await?;
         let mut cursor = Self { old_count, ..Self::default() };
-        if database::has_v0_4_schema(connection).await? {
+        if migrations::has_v0_4_schema(connection).await? {
             cursor.logged_count = count(connection, "SELECT count(*) FROM idempotency_log").await?;
         }
         Ok(cursor)

@@ -14,8 +14,8 @@ use futures::TryStreamExt as _;
 use hub_core::time::Timestamp;
 use sqlx::SqliteConnection;
 
-use super::database;
 use super::error::DbError;
+use super::migrations;
 use super::table::idempotency::{self, KeyRow, ScopedKey};
 use super::table::{idempotency_generations as generations, idempotency_log as log};
 
@@ -36,7 +36,7 @@ impl IdempotencyIndex {
     /// Reads the filters, and the keys that are newer than those. Indexes the keys of a damaged generation again.
     pub(super) async fn load(connection: &mut SqliteConnection) -> Result<Self, DbError> {
         let mut index = Self::default();
-        if !database::has_v0_4_schema(connection).await? {
+        if !migrations::has_v0_4_schema(connection).await? {
             return Ok(index);
         }
 

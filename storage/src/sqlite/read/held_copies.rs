@@ -6,7 +6,7 @@ use sqlx::sqlite::SqliteRow;
 use super::Reader;
 use crate::sqlite::bulk::Query;
 use crate::sqlite::error::DbError;
-use crate::sqlite::{column, database};
+use crate::sqlite::{column, migrations};
 
 const SELECT_COPIES: &str = "SELECT h.id AS id, h.bytes AS bytes FROM held h INDEXED BY held_copies \
      WHERE h.topic = ?1 AND h.subscriber = ?2 ORDER BY h.place LIMIT +?3";
@@ -43,7 +43,7 @@ impl Reader {
     async fn fetch_held_copies(&self, query: Query) -> Result<Vec<SqliteRow>, DbError> {
         let during = "reading held copies";
         let mut connection = self.up_to_date_pool().await?.acquire().await.map_err(DbError::sql(during))?;
-        if !database::has_v0_4_schema(&mut connection).await? {
+        if !migrations::has_v0_4_schema(&mut connection).await? {
             return Ok(Vec::new());
         }
 

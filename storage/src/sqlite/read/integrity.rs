@@ -10,7 +10,7 @@ use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use super::Reader;
 use super::scrub::STEP_DELAY;
 use crate::sqlite::error::DbError;
-use crate::sqlite::{database, repair};
+use crate::sqlite::{database, migrations, repair};
 
 /// The tables that grow with history and that no other part of the scrub reads whole, each with its last column.
 const OTHER_TABLES: [(&str, &str); 3] =
@@ -23,7 +23,8 @@ impl Reader {
         let during = "checking the pages of the database";
         let mut connection = self.pool().acquire().await.map_err(DbError::sql(during))?;
         database::run_integrity_check(&mut connection, "PRAGMA quick_check(sqlite_schema)", during).await?;
-        let newer: &[_] = if database::has_v0_4_schema(&mut connection).await? { &V0_4_TABLES } else { &[] };
+        let newer: &[_] =
+            if migrations::has_v0_4_schema(&mut connection).await? { &V0_4_TABLES } else { &[] };
         drop(connection);
 
         for (table, column) in OTHER_TABLES.iter().chain(newer) {

@@ -13,7 +13,7 @@ use super::Reader;
 use crate::sqlite::error::DbError;
 use crate::sqlite::table::idempotency_log;
 use crate::sqlite::table::messages::{PUBLICATION_IS_FINISHED, SELECT_PRUNABLE};
-use crate::sqlite::{column, database};
+use crate::sqlite::{column, migrations};
 
 const ENDED_TARGETS: &str = "SELECT e.target AS target, sum(e.old) AS old FROM (SELECT d.target, \
       d.expires_at IS NULL OR d.expires_at > ?1 AS old FROM deliveries d \
@@ -182,7 +182,7 @@ impl Reader {
             .await
             .map_err(DbError::sql(during))?;
         let has_work = column::get(&row, "has_work")?
-            || (database::has_v0_4_schema(&mut connection).await?
+            || (migrations::has_v0_4_schema(&mut connection).await?
                 && idempotency_log::last_expired(&mut connection, keys_before, 1).await?.is_some());
 
         let ends = [column::optional_time(&row, "ends_at")?, column::optional_time(&row, "expires_at")?];

@@ -8,8 +8,8 @@ use sqlx::SqliteConnection;
 
 use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::column::blob;
-use crate::sqlite::database;
 use crate::sqlite::error::DbError;
+use crate::sqlite::migrations;
 
 /// A message that was erased before keeps its time.
 pub(in crate::sqlite) async fn insert(
@@ -39,7 +39,7 @@ pub(in crate::sqlite) async fn find(
     connection: &mut SqliteConnection,
     id: MessageId,
 ) -> Result<Option<Timestamp>, DbError> {
-    if !database::has_v0_4_schema(connection).await? {
+    if !migrations::has_v0_4_schema(connection).await? {
         return Ok(None);
     }
 

@@ -81,7 +81,7 @@ pub(in crate::sqlite) async fn write_mark(
         late_settles,
         backlog: _,
         first_due_bounds: _,
-        marked_version: _,
+        ensured_migrations: _,
         retention: _,
         key_locks: _,
         erased_since: _,

@@ -76,7 +76,7 @@ mod tests {
             .collect();
         listed.sort();
         let schema = "SELECT t.name || '.' || c.name FROM sqlite_schema t, pragma_table_info(t.name) c \
-                      WHERE t.type = 'table' ORDER BY 1";
+                      WHERE t.type = 'table' AND t.name <> 'message_hub_migrations' ORDER BY 1";
         let schema: Vec<String> = sqlx::query_scalar(schema).fetch_all(&mut connection).await.unwrap();
         assert_eq!(listed, schema);
     }

@@ -8,7 +8,7 @@ use sqlx::SqliteConnection;
 
 use crate::sqlite::bulk::{BulkStatement, bind_id};
 use crate::sqlite::error::DbError;
-use crate::sqlite::{column, database};
+use crate::sqlite::{column, migrations};
 
 pub(in crate::sqlite) async fn insert(
     connection: &mut SqliteConnection,
@@ -44,7 +44,7 @@ pub(in crate::sqlite) async fn find(
     });
 
     let mut rows = ACCEPTED.fetch(connection, ids, bind_id).await?;
-    if database::has_v0_4_schema(connection).await? {
+    if migrations::has_v0_4_schema(connection).await? {
         // In the map, a later row replaces an earlier one.
         rows.extend(RELEASED.fetch(connection, ids, bind_id).await?);
     }

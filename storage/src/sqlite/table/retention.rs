@@ -8,7 +8,7 @@ use sqlx::SqliteConnection;
 
 use crate::sqlite::checksum::Checksum;
 use crate::sqlite::error::DbError;
-use crate::sqlite::{column, database};
+use crate::sqlite::{column, migrations};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sqlite) struct Retention {
@@ -36,7 +36,7 @@ impl Retention {
 
 /// `None` if the table does not exist yet.
 pub(in crate::sqlite) async fn read(connection: &mut SqliteConnection) -> Result<Option<Retention>, DbError> {
-    if !database::has_v0_4_schema(connection).await? {
+    if !migrations::has_v0_4_schema(connection).await? {
         return Ok(None);
     }
 

@@ -10,6 +10,7 @@ mod encoding;
 mod faults;
 mod harness;
 mod markers;
+mod migrations;
 mod multi_node;
 mod ordering;
 mod partitions;

@@ -1,4 +1,4 @@
-//! Databases that cannot be used are refused with a reason, and migrations run once.
+//! Databases that cannot be used are refused with a reason, and the others are made ready.
 
 use std::time::Duration;
 
@@ -10,25 +10,12 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
 use super::harness::{Node, TestDatabase, deadline, wait_until};
-use super::ordering::deliver_head;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_hubs_may_migrate_at_once() {
-    let db = TestDatabase::empty().await;
-    let secret = db.secret();
-    let all = futures::future::join_all((0..4).map(|_| prepare(&secret, deadline()))).await;
-    let applied: usize = all.into_iter().map(|prepared| prepared.unwrap().applied_migrations).sum();
-    assert!(applied > 0);
-    assert_eq!(prepare(&secret, deadline()).await.unwrap().applied_migrations, 0, "nothing is left to do");
-    let tables = db
-        .query_i64(
-            "SELECT count(*) FROM pg_class WHERE relkind IN ('r', 'p') AND relname IN ('messages', 'deliveries', \
-             'attempts', 'idempotency', 'backlog', 'circuit_breaker_state', 'transactions')",
-        )
-        .await;
-    assert_eq!(tables, 7);
-    let ahead = db.query_i64("SELECT count(*) FROM pg_inherits WHERE inhparent = 'messages'::regclass").await;
-    assert_eq!(ahead, 8, "today and a week");
+async fn a_new_database_has_partitions_for_today_and_a_week() {
+    let db = TestDatabase::migrated().await;
+
+    assert_eq!(db.query_i64(COUNT_UPCOMING_PARTITIONS).await, 8);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,23 +35,6 @@ async fn people_find_where_a_message_stands() {
     let commented = "SELECT count(*) FROM pg_description d JOIN pg_attribute a ON (a.attrelid, a.attnum) = (d.objoid, d.objsubid) \
          WHERE d.objoid = 'messages'::regclass AND a.attname IN ('status', 'retry_count', 'error_message')";
     assert_eq!(db.query_i64(commented).await, 3);
-    // The next start restores the view if it was removed, or if an older version had none.
-    db.sql("DROP VIEW message_status CASCADE").await;
-    prepare(db.secret(), deadline()).await.unwrap();
-    assert_eq!(db.query_i64("SELECT count(*) FROM message_status").await, 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_newer_hub_migrated_is_left_alone() {
-    let db = TestDatabase::migrated().await;
-    db.sql(
-        "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
-         VALUES (9000, 'of the future', true, '', 0)",
-    )
-    .await;
-    let error = prepare(db.secret(), deadline()).await.unwrap_err();
-    assert!(matches!(error, SetupError::SchemaTooNew { found: 9_000, .. }), "{error}");
-    assert!(error.is_permanent());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,7 +93,7 @@ async fn a_database_that_an_earlier_version_took_opens_whatever_its_encoding() {
 }
 
 /// A user that may read and write the rows of the owner's tables, and no more.
-async fn unprivileged_user(db: &TestDatabase) -> TestDatabase {
+pub(super) async fn unprivileged_user(db: &TestDatabase) -> TestDatabase {
     let (server, name) = db.url.rsplit_once('/').unwrap();
     let role = format!("{name}_clerk");
     db.sql(&format!(
@@ -160,43 +130,19 @@ async fn a_user_without_the_right_to_create_tables_is_sufficient() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_that_cannot_create_partitions_causes_a_warning_at_once() {
     let db = TestDatabase::migrated().await;
-    // As an older version left it.
-    db.sql(
-        "ALTER FUNCTION hub_make_partitions SECURITY INVOKER; ALTER FUNCTION hub_make_partitions RESET ALL; \
-         ALTER FUNCTION hub_drop_partitions SECURITY INVOKER",
-    )
-    .await;
+    db.sql("ALTER FUNCTION hub_make_partitions SECURITY INVOKER").await;
     let unprivileged = unprivileged_user(&db).await;
     prepare(unprivileged.secret(), deadline()).await.unwrap();
     assert!(!probe(unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
     let node = Node::start(&unprivileged.url, 1);
     node.accept(node.message("target")).await.unwrap();
-    wait_until("it is told", || async { node.store.warning().is_some_and(|why| why.contains("migrate")) })
-        .await;
+    let is_warned = || async { node.store.warning().is_some_and(|why| why.contains("SECURITY DEFINER")) };
+    wait_until("it is told", is_warned).await;
     node.stop().await;
+
     // The remedy that the warning names.
-    prepare(db.secret(), deadline()).await.unwrap();
+    db.sql("ALTER FUNCTION hub_make_partitions SECURITY DEFINER").await;
     assert!(probe(unprivileged.secret(), deadline()).await.unwrap().can_create_partitions);
-}
-
-/// Leaves the tables as version 0.2 created them.
-const DROP_V0_3: &str = "DROP FUNCTION hub_put_behind, hub_mark_key CASCADE; DROP TABLE key_marks; DROP SEQUENCE key_places; \
-    ALTER TABLE messages DROP ordering_key CASCADE, DROP extras; ALTER TABLE held DROP ordering_key; \
-    ALTER TABLE deliveries DROP ordering_key CASCADE, DROP place, DROP own_due CASCADE";
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_that_cannot_add_columns_is_told_to_migrate_and_needs_no_new_grant() {
-    let db = TestDatabase::migrated().await;
-    db.sql(DROP_V0_3).await;
-    let unprivileged = unprivileged_user(&db).await;
-    let error = prepare(unprivileged.secret(), deadline()).await.unwrap_err();
-    assert!(error.is_permanent() && error.to_string().contains("message-hub migrate"), "{error}");
-
-    prepare(db.secret(), deadline()).await.unwrap();
-    prepare(unprivileged.secret(), deadline()).await.unwrap();
-    let node = Node::start(&unprivileged.url, 1);
-    deliver_head(&node, node.accept(node.keyed_message("key")).await.unwrap().id).await;
-    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -219,24 +165,14 @@ async fn only_a_role_that_may_insert_messages_may_change_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgraded_database_answers_queries_on_the_columns_of_the_design_guide() {
+async fn the_view_with_jsonb_finds_messages_by_their_content() {
     let db = TestDatabase::migrated().await;
-    let begin = "INSERT INTO transactions (id, status, created_at, expires_at) VALUES (gen_random_uuid(), 'active', now(), now())";
-    db.sql(&format!(
-        "{begin}; INSERT INTO circuit_breaker_state (service_name, state) VALUES ('a', 'open'), ('b', 'open'); \
-         DROP VIEW messages_jsonb; ALTER TABLE circuit_breaker_state DROP id; ALTER TABLE transactions DROP timeout_at"
-    ))
-    .await;
-    prepare(db.secret(), deadline()).await.unwrap();
-    db.sql(begin).await;
     let node = Node::start(&db.url, 1);
     for content in [r#"{"a":1,"b":2}"#, r#"{"a":2}"#, r#"{"a":"\u0000"}"#] {
         node.accept(NewMessage { content: content.into(), ..node.message("target") }).await.unwrap();
     }
     node.stop().await;
     assert_eq!(db.query_i64(r#"SELECT count(*) FROM messages_jsonb WHERE content @> '{"a":1}'"#).await, 1);
-    assert_eq!(db.query_i64("SELECT count(DISTINCT id) FROM circuit_breaker_state").await, 2);
-    assert_eq!(db.query_i64("SELECT count(*) FROM transactions WHERE timeout_at = expires_at").await, 2);
 }
 
 /// A pooler refuses settings that it does not know.
@@ -280,6 +216,7 @@ async fn a_shared_database_that_cannot_work_is_refused_with_its_cause_and_left_u
     for (setup, cause) in [
         (APPLICATION_MIGRATIONS, "another program: _sqlx_migrations"),
         ("CREATE TABLE servers ()", "another program: servers"),
+        ("CREATE TABLE message_hub_migrations ()", "another program: message_hub_migrations"),
         ("CREATE VIEW message_status AS SELECT 1", "another program: message_status"),
         ("DROP SCHEMA public", "no schema of the search_path"),
     ] {

@@ -1,0 +1,1 @@
+COMMENT ON TABLE database_id IS 'Tells this database from any other.';
