@@ -19,7 +19,7 @@ const MIN_MEASURED_LENGTH: u64 = 8;
 const ROUNDS_PER_IDLE_MEASUREMENT: u64 = 4;
 
 /// Gives the current limit on the scheduled messages of each target. By default there is none, and they count towards the limits
-/// of the backlog. A limit needs the formats of version 0.5.
+/// of the backlog.
 #[derive(Clone, Default)]
 pub struct ScheduledLimit(Option<Arc<dyn Fn() -> Option<BacklogSize> + Send + Sync>>);
 
@@ -75,14 +75,9 @@ impl FairQueues {
     }
 
     /// When a message that has to wait counts as due, unless it stands at the end of its queue, at `due_at`.
-    pub(crate) fn virtual_time(
-        &self,
-        message: &NewMessage,
-        due_at: Timestamp,
-        is_v0_5: bool,
-    ) -> Option<Timestamp> {
+    pub(crate) fn virtual_time(&self, message: &NewMessage, due_at: Timestamp) -> Option<Timestamp> {
         let placement = self.with_queue(&message.target, |queue| queue.place(message, due_at))?;
-        let needs_mark = is_v0_5 && placement.is_at_front && message.ordering_key.is_some();
+        let needs_mark = placement.is_at_front && message.ordering_key.is_some();
         Some(if needs_mark { FRONT_OF_QUEUE } else { placement.virtual_time })
     }
 

@@ -81,11 +81,9 @@ pub(crate) async fn open(
     step_down_while_rebuilding(context, transport.node(), &reader, &group);
 
     let database = reader.clone();
-    let formats = state.clone();
     let log = group.clone();
     let ports = StorePorts {
         purgeable_log_bytes: Arc::new(move || log.reclaimable_log_bytes()),
-        formats: Arc::new(move || formats.borrow().formats),
         replicas: Arc::new(RepairRpc::new(transport)),
         replicator: Arc::new(group.clone()),
         reader: reader.clone(),

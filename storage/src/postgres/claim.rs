@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use hub_core::delivery::{Claim, LEASE_EXPIRED_ERROR, LEASE_GRACE_PERIOD};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::AGING_INTERVAL;
@@ -160,7 +159,7 @@ pub(super) async fn expire_leases(inner: &Inner, deadline: Instant) -> Result<u6
 
 /// Consumers cannot extend their leases while the database or all nodes are away. A node does not know whether the others were.
 async fn extend_leases_once(inner: &Inner, deadline: Instant) -> Result<(), PgError> {
-    if !inner.lease_scanner.resume() || !inner.supports(Formats::V0_4) {
+    if !inner.lease_scanner.resume() {
         return Ok(());
     }
 

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use hub_core::control::Formats;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::accept::WriteQueue;
@@ -44,11 +43,6 @@ pub(super) struct Inner {
 }
 
 impl Inner {
-    /// Whether every node of the cluster knows these formats.
-    pub(super) fn supports(&self, formats: Formats) -> bool {
-        self.ports.control.as_ref().is_none_or(|control| control.formats() >= formats)
-    }
-
     /// The deadline for calls that have none of their own.
     pub(super) fn default_deadline(&self) -> Instant {
         default_deadline(self.ports.clock.instant())

@@ -34,7 +34,7 @@ pub fn session_settings() -> String {
 /// The statements that read large tables, each with a name.
 #[must_use]
 pub fn statements() -> [(&'static str, &'static str); 62] {
-    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None, true));
+    static PROMOTE: LazyLock<String> = LazyLock::new(|| promoter::statement(None));
     [
         ("promote", PROMOTE.as_str()),
         ("extend all leases", claim::EXTEND_LEASES),
@@ -127,8 +127,8 @@ pub fn statements_with_indexes() -> Vec<(String, &'static str)> {
         (queue_reader::DUE_TIMES.clone(), "deliveries_due"),
         (queue_reader::PICK.clone(), "deliveries_due"),
         (claim::UNTRIED.to_owned(), "deliveries_due"),
-        (promoter::statement(None, true), "deliveries_head"),
-        (promoter::statement(None, true), "deliveries_behind"),
+        (promoter::statement(None), "deliveries_head"),
+        (promoter::statement(None), "deliveries_behind"),
         (settle::FINISH.clone(), "deliveries_behind"),
     ]
 }

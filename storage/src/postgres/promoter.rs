@@ -4,7 +4,6 @@
 
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -24,18 +23,18 @@ const LOCK: &str = "SELECT pg_advisory_xact_lock(4854, 4)";
 /// A request for a promotion. It is dropped when that has ended.
 pub(super) type Request = oneshot::Sender<()>;
 
-pub(super) fn statement(publish_lease: Option<i64>, is_v0_4: bool) -> String {
+pub(super) fn statement(publish_lease: Option<i64>) -> String {
     let publish_lease = publish_lease.map_or_else(|| "NULL".to_owned(), |millis| millis.to_string());
     format!(
         include_str!("sql/promote.sql"),
         max_marks = MAX_MARKS,
-        promote_keys = promote_keys(&publish_lease, &is_v0_4.to_string())
+        promote_keys = promote_keys(&publish_lease)
     )
 }
 
-/// The part of a statement that makes the heads. The arguments are SQL expressions.
-pub(super) fn promote_keys(publish_lease: &str, is_v0_4: &str) -> String {
-    format!(include_str!("sql/promote_keys.sql"), publish_lease = publish_lease, is_v0_4 = is_v0_4)
+/// The part of a statement that makes the heads. The argument is an SQL expression.
+pub(super) fn promote_keys(publish_lease: &str) -> String {
+    format!(include_str!("sql/promote_keys.sql"), publish_lease = publish_lease)
 }
 
 /// Waits until the keys of a committed write have their heads. That write must not time out because of this, so it waits for
@@ -65,8 +64,7 @@ pub(super) async fn run(inner: &Inner, mut requests: mpsc::UnboundedReceiver<Req
 
 /// Returns whether marks may be left.
 async fn promote_marked(inner: &Inner) -> Result<bool, PgError> {
-    let query =
-        format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner), inner.supports(Formats::V0_4)));
+    let query = format!("{LOCK};\n{}", statement(dispatch::publish_lease(inner)));
     let deadline = inner.default_deadline();
     let guard = inner.work.acquire(deadline).await?;
     let rows = guard.finish_with_script("promoting the heads of ordering keys", &query).await?;

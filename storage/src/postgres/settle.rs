@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId};
 use hub_core::message::Status;
@@ -33,7 +32,7 @@ pub(super) static FINISH: LazyLock<String> = LazyLock::new(|| {
     let next = attempts::COLUMNS.end(FIRST_ATTEMPT_ARRAY);
     format!(
         include_str!("sql/finish.sql"),
-        promote_keys = promoter::promote_keys(&format!("${next}"), &format!("${}::bool", next + 1)),
+        promote_keys = promoter::promote_keys(&format!("${next}")),
         attempt_arrays = attempts::COLUMNS.arrays(FIRST_ATTEMPT_ARRAY),
         attempt_inputs = attempts::COLUMNS.qualified("i"),
         attempt_values = attempts::COLUMNS.values("r"),
@@ -120,9 +119,7 @@ fn finish_query(inner: &Inner, settlements: &[&Settlement], shard: i64, charset:
         .bind(array(settlements, |settlement| {
             final_state(&settlement.outcome).and_then(|(_, reason)| reason)
         }));
-    attempts::bind(query, &attempt_rows(settlements, charset))
-        .bind(dispatch::publish_lease(inner))
-        .bind(inner.supports(Formats::V0_4))
+    attempts::bind(query, &attempt_rows(settlements, charset)).bind(dispatch::publish_lease(inner))
 }
 
 /// The statement for messages that wait again. `unused`: the claim of each settlement if they are released unused, else empty.

@@ -75,7 +75,7 @@ impl Compactor {
         self.writer.erased_since().await
     }
 
-    /// Writes the copy. It changes nothing else, so it may be cancelled. Needs the formats of version 0.4.
+    /// Writes the copy. It changes nothing else, so it may be cancelled. Needs the tables of version 0.4.
     ///
     /// # Errors
     /// The database cannot be read, or the copy cannot be written.

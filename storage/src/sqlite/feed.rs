@@ -4,7 +4,6 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-use hub_core::control::Formats;
 use hub_core::delivery::{Claim, LEASE_GRACE_PERIOD};
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::message::Message;
@@ -30,7 +29,6 @@ pub struct Feed {
     signal_ready: Notify,
     unused_ready: Notify,
     listener: OnceLock<Arc<dyn StoreListener>>,
-    formats: OnceLock<Arc<dyn Fn() -> Formats + Send + Sync>>,
     pub(super) freezes: FreezeDetector,
 }
 
@@ -131,7 +129,6 @@ impl Feed {
             signal_ready: Notify::new(),
             unused_ready: Notify::new(),
             listener: OnceLock::new(),
-            formats: OnceLock::new(),
             freezes: FreezeDetector::default(),
         })
     }
@@ -144,11 +141,6 @@ impl Feed {
     /// Sets who hears of applied changes, whether this node leads or not.
     pub(super) fn listen(&self, listener: Arc<dyn StoreListener>) {
         self.listener.get_or_init(|| listener);
-    }
-
-    /// Sets where to ask for the formats that the cluster writes.
-    pub(super) fn watch_formats(&self, formats: Arc<dyn Fn() -> Formats + Send + Sync>) {
-        self.formats.get_or_init(|| formats);
     }
 
     pub(super) fn watch_scheduled_limit(&self, limit: ScheduledLimit) {
@@ -298,20 +290,14 @@ impl Feed {
     }
 
     /// Gives their own limits to the messages that have other room than the backlog's.
-    fn stamp_limits(&self, now: Timestamp, formats: Formats, insert: &mut Insert) {
+    fn stamp_limits(&self, now: Timestamp, insert: &mut Insert) {
         let scheduled_limit = self.scheduled_limit.get().and_then(ScheduledLimit::get);
         let shared = insert.limits;
-        let mut are_all_light = true;
 
         for item in &mut insert.items {
             let own = self.fair_queues.admit(&item.message, shared, scheduled_limit, now);
-            are_all_light &= own.count > shared.count;
-            item.limits =
-                (formats >= Formats::V0_5 && own != shared && shared != BacklogLimits::NONE).then_some(own);
+            item.limits = (own != shared && shared != BacklogLimits::NONE).then_some(own);
         }
-
-        // Earlier formats have only one flag for the whole command.
-        insert.extra_headroom = are_all_light && (Formats::V0_2..Formats::V0_5).contains(&formats);
     }
 
     /// Wakes the fan-out before a publication is committed. Its request for a lease then follows in the next entry, and both share
@@ -328,7 +314,7 @@ impl Feed {
         self.state.lock().announced.remove(target)
     }
 
-    fn stamp_one(&self, term: u64, now: Timestamp, formats: Formats, item: &mut Item) {
+    fn stamp_one(&self, term: u64, now: Timestamp, item: &mut Item) {
         let message = &item.message;
         (item.claim, item.virtual_time) = (None, None);
         if !message.may_start(now) || self.state.lock().reserved.contains_key(&message.id) {
@@ -342,11 +328,7 @@ impl Feed {
         let lease =
             message.ordering_key.is_none().then(|| self.slots.try_reserve(&message.target, message.bytes()));
         let Some(lease) = lease.flatten() else {
-            // Version 0.1 cannot read virtual times.
-            if formats >= Formats::V0_2 {
-                item.virtual_time =
-                    self.fair_queues.virtual_time(message, message.due_at(), formats >= Formats::V0_5);
-            }
+            item.virtual_time = self.fair_queues.virtual_time(message, message.due_at());
             return;
         };
         let reservation = Reservation { term, target: message.target.clone(), holds_slot: true };
@@ -446,7 +428,7 @@ impl Stamper<Command> for Feed {
     /// Nobody could extend a lease while there was no leader, or a frozen one.
     fn first_command(&self, term: u64) -> Option<Submitted<Command>> {
         let was_away = self.freezes.take_freeze() || self.state.lock().extended_term < term;
-        if !was_away || self.formats.get()?() < Formats::V0_4 {
+        if !was_away {
             return None;
         }
 
@@ -458,12 +440,11 @@ impl Stamper<Command> for Feed {
     }
 
     fn stamp(&self, term: u64, now: Timestamp, proposals: &mut [Submitted<Command>]) {
-        let formats = self.formats.get().map(|formats| formats()).unwrap_or_default();
         for proposal in proposals {
             if let Command::Insert(insert) = &mut proposal.command {
-                self.stamp_limits(now, formats, insert);
+                self.stamp_limits(now, insert);
                 for item in &mut insert.items {
-                    self.stamp_one(term, now, formats, item);
+                    self.stamp_one(term, now, item);
                 }
             }
         }

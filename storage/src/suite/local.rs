@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use hub_core::codec::{Reply as _, decode_batch, encode_batch};
-use hub_core::control::Formats;
 use hub_core::id::NodeId;
 use hub_core::port::{
     AppliedMark, Clock, Committed, Entry, Leadership, NoReplicas, ProposeError, ReadError, Replicator,
@@ -32,7 +31,6 @@ pub fn store_ports(
         clock,
         ids: Arc::new(SequentialIds::default()),
         purgeable_log_bytes: Arc::new(|| 0),
-        formats: Arc::new(|| Formats::NEWEST),
         replicas: Arc::new(NoReplicas),
     }
 }

@@ -43,6 +43,8 @@ type Tamper = fn(&mut Command);
 fn assign_virtual_times(command: &mut Command, now: Timestamp) {
     let Command::Insert(insert) = command else { return };
     insert.extra_headroom = insert.items.len() == 2;
+    // The model knows only the limits of the whole command.
+    insert.items.iter_mut().for_each(|item| item.limits = None);
     for item in insert.items.iter_mut().filter(|item| item.claim.is_none() && item.message.may_start(now)) {
         let number = item.message.id.0.as_u128() % 4;
         item.virtual_time = (number > 1).then(|| now.minus(Duration::from_secs(number as u64)));

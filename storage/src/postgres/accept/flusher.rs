@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use hub_core::delivery::{Claim, DeadReason};
 use hub_core::id::ServiceName;
 use hub_core::message::NewMessage;
@@ -132,7 +131,6 @@ fn message_bytes(message: &NewMessage) -> i64 {
 fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
     let ports = &inner.ports;
     let due_at = inner.loads.database_time(now);
-    let is_v0_5 = inner.supports(Formats::V0_5);
 
     for row in batch
         .rows
@@ -146,7 +144,7 @@ fn reserve(inner: &Inner, batch: &mut Batch, now: Timestamp) {
             None => row.lease = ports.slots.try_reserve(&row.message.target, row.message.bytes()),
         }
         if row.publish_grace.is_none() && row.lease.is_none() {
-            row.virtual_time = inner.fair_queues.virtual_time(&row.message, due_at, is_v0_5);
+            row.virtual_time = inner.fair_queues.virtual_time(&row.message, due_at);
         }
     }
 }

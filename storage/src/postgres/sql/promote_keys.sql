@@ -15,7 +15,7 @@ fronts AS MATERIALIZED (
             WHERE d.target = t.target AND d.priority = level.priority AND d.owner IS NULL AND d.due > '-infinity' ORDER BY d.due LIMIT 1
         ) AS f
     )) AS due
-    FROM (SELECT DISTINCT target FROM headless) AS t CROSS JOIN moment m WHERE {is_v0_4}
+    FROM (SELECT DISTINCT target FROM headless) AS t CROSS JOIN moment m
 ),
 promoted AS (
     UPDATE deliveries d SET due = greatest(d.own_due, (SELECT f.due FROM fronts f WHERE f.target = d.target))

@@ -57,20 +57,20 @@ pub enum Command {
     /// Claim due messages for a node.
     Claim(ClaimDue),
     /// Like `Claim`, but also finds the heads of ordering keys that its own entry has freed. It ends no expired lease, whose result
-    /// may still wait to be written. Answers `Claimed`. Needs the formats of version 0.4.
+    /// may still wait to be written. Answers `Claimed`.
     ClaimNext(ClaimDue),
-    /// Claim one message for a node, if it is due. Answers `Claimed`. Needs the formats of version 0.3.
+    /// Claim one message for a node, if it is due. Answers `Claimed`.
     ClaimOne(ClaimOne),
-    /// Claim due messages for a consumer. Answers `Claimed`. Needs the formats of version 0.3.
+    /// Claim due messages for a consumer. Answers `Claimed`.
     Take {
         /// What to claim.
         take: Take,
         /// As in [`ClaimDue`].
         aging_interval: Duration,
     },
-    /// End messages whose consumers have done the work. Needs the formats of version 0.3.
+    /// End messages whose consumers have done the work.
     Ack(Vec<Ack>),
-    /// Make every consumer's lease last at least this long from now. Answers `Settled`. Needs the formats of version 0.4.
+    /// Make every consumer's lease last at least this long from now. Answers `Settled`.
     ExtendLeases(Duration),
     /// End attempts.
     Settle(Vec<Settlement>),
@@ -86,20 +86,19 @@ pub enum Command {
     Archive(Vec<ArchiveEntry>),
     /// Delete transactions that ended long ago. Answers `Archived`.
     PruneArchive(PruneArchive),
-    /// Make messages due now that wait for a retry. Answers `Settled`. Version 0.1 does not know it.
+    /// Make messages due now that wait for a retry. Answers `Settled`.
     MakeDue(Vec<MessageId>),
-    /// Like `MakeDue`, and give each message one retry back, so that the early attempt uses none. Needs the formats of version
-    /// 0.3.
+    /// Like `MakeDue`, and give each message one retry back, so that the early attempt uses none.
     Expedite(Vec<MessageId>),
-    /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay. Version 0.1 does not know it.
+    /// Delete dead letters. Answers `Settled`; messages that are no dead letters stay.
     DropDeadLetters(Vec<MessageId>),
-    /// Delete finished messages before their retention is over. Answers `Swept`. Needs the formats of version 0.4.
+    /// Delete finished messages before their retention is over. Answers `Swept`.
     TrimHistory(TrimHistory),
-    /// Set how long idempotency keys are remembered. Answers `Swept`. Needs the formats of version 0.4.
+    /// Set how long idempotency keys are remembered. Answers `Swept`.
     SetKeyRetention(Duration),
-    /// Erase the content of messages and of a saga. Answers `Statuses`. Needs the formats of version 0.4.
+    /// Erase the content of messages and of a saga. Answers `Statuses`.
     Erase(Erasure),
-    /// Add a subscriber to those of a publication's fan-out. Answers `Settled`. Needs the formats of version 0.4.
+    /// Add a subscriber to those of a publication's fan-out. Answers `Settled`.
     RecordCopy {
         /// The publication.
         publication: MessageId,
@@ -171,7 +170,8 @@ pub struct Insert {
     pub atomic: bool,
     /// The backlog limits of each target.
     pub limits: BacklogLimits,
-    /// Whether they may be exceeded by half, because the sender has little in the targets' backlogs. Stamped by the leader.
+    /// Whether they may be exceeded by half, because the sender has little in the targets' backlogs. Only in
+    /// entries with formats before 0.5, which have no limits for each item.
     pub extra_headroom: bool,
     /// Whether a message that finds its backlog full is stored as a dead letter.
     pub dead_letter_if_full: bool,
@@ -182,13 +182,13 @@ pub struct Insert {
 pub struct Item {
     /// The message.
     pub message: NewMessage,
-    /// Its content in the form that the log and the database get instead. Needs the formats of version 0.5.
+    /// Its content in the form that the log and the database get instead.
     pub compressed: Option<CompressedContent>,
     /// The claim stamped by the leader if the message got a free delivery slot.
     pub claim: Option<Claim>,
     /// When the message counts as due, if the leader has put it ahead of others.
     pub virtual_time: Option<Timestamp>,
-    /// Its own limits, instead of those of the command. Stamped by the leader. Needs the formats of version 0.5.
+    /// Its own limits, instead of those of the command. Stamped by the leader.
     pub limits: Option<BacklogLimits>,
 }
 
@@ -234,7 +234,7 @@ pub struct ClaimDue {
 }
 
 impl ClaimDue {
-    /// Whether it has a limit on bytes, which needs the formats of version 0.5.
+    /// Whether it has a limit on bytes.
     pub(super) fn limits_bytes(&self) -> bool {
         self.free_slots.iter().any(|want| want.max_bytes < u64::MAX)
     }
@@ -262,7 +262,7 @@ pub struct Sweep {
     pub retention: Duration,
     /// Targets that are not registered: their messages end as `no_target`, not `too_old`.
     pub unregistered: Vec<ServiceName>,
-    /// Whether a held message that expires gets an error message that says so. Needs the formats of version 0.3.
+    /// Whether a held message that expires gets an error message that says so.
     pub marks_unreleased: bool,
 }
 

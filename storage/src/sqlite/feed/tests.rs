@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use hub_core::control::Formats;
 use hub_core::delivery::Claim;
 use hub_core::id::{MessageId, NodeId, RequestId, ServiceName};
 use hub_core::port::{BacklogLimits, Claimed, QueueSignal, Stamper, StoreListener, Submitted};
@@ -109,7 +108,6 @@ fn unused(feed: &Feed) -> Vec<(MessageId, u64)> {
 #[test]
 fn leases_are_extended_once_in_a_term_and_again_if_that_entry_was_refused() {
     let feed = Feed::new(ME, Arc::new(TestSlots::default()));
-    feed.watch_formats(Arc::new(|| Formats::V0_4));
 
     let first = feed.first_command(2).unwrap();
     assert!(feed.first_command(2).is_none());

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use async_trait::async_trait;
-use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::port::{BackfillStore, HeldCopy, HoldResolution, StoreError, SubscriptionId, TransactionStore};
 
@@ -18,8 +17,6 @@ impl BackfillStore for Store {
         subscriber: &ServiceName,
         deadline: Instant,
     ) -> Result<(), StoreError> {
-        self.inner.require(Formats::V0_4)?;
-
         let command = Command::RecordCopy { publication, subscriber: subscriber.clone() };
         match self.inner.propose(command, deadline).await? {
             Reply::Settled(_) => Ok(()),

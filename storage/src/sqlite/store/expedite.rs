@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use hub_core::control::Formats;
 use hub_core::id::{MessageId, ServiceName};
 use hub_core::message::Record;
 use hub_core::port::{RetryScope, StoreError};
@@ -26,10 +25,6 @@ impl Inner {
         limit: u32,
         deadline: Instant,
     ) -> Result<u32, StoreError> {
-        // Version 0.1 does not know this command.
-        if !self.supports(Formats::V0_2) {
-            return Ok(0);
-        }
         // Services register all the time, and most have nothing waiting. The leader knows that without asking anybody.
         if self.leader_term().is_some() && !self.ports.reader.has_waiting(target).await {
             return Ok(0);
@@ -40,9 +35,7 @@ impl Inner {
             return Ok(0);
         }
         let found = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-        let command =
-            if self.supports(Formats::V0_3) { Command::Expedite(waiting) } else { Command::MakeDue(waiting) };
-        match self.propose(command, deadline).await? {
+        match self.propose(Command::Expedite(waiting), deadline).await? {
             Reply::Settled(_) => Ok(found),
             other => Err(unexpected_reply(&other)),
         }
@@ -52,8 +45,7 @@ impl Inner {
     /// deadline passes, the message is only delivered later.
     pub(super) async fn resume_postponed(&self, id: MessageId, deadline: Instant) {
         let ports = &self.ports;
-        // Version 0.1 does not know this command.
-        if ports.reader.damaged().contains(id) || !self.supports(Formats::V0_2) {
+        if ports.reader.damaged().contains(id) {
             return;
         }
         if !matches!(ports.reader.record(id).await, Ok(Some(record)) if is_postponed(&record)) {

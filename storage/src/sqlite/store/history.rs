@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use hub_core::history::MIN_HISTORY;
 use hub_core::port::{StoreError, Submitted};
 
@@ -47,7 +46,7 @@ impl Store {
     /// Deletes the messages on all nodes, and returns their number. `retention` is how long they would have stayed otherwise.
     ///
     /// # Errors
-    /// This node does not lead, the upgrade to 0.4 is not finished, or the write fails.
+    /// This node does not lead, or the write fails.
     pub async fn trim_history(
         &self,
         messages: &[FinishedMessage],
@@ -81,7 +80,6 @@ impl Store {
 
     async fn propose_retention(&self, command: Command, deadline: Instant) -> Result<u64, StoreError> {
         let inner = &self.inner;
-        inner.require(Formats::V0_4)?;
         let term = inner.leader_term().ok_or_else(|| StoreError::Unavailable {
             reason: "this node does not lead".to_owned(),
             retryable: true,

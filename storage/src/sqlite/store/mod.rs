@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 pub use disk::{DiskGuard, DiskLimit};
 use futures::future::join_all;
-use hub_core::control::{ArchiveRow, Formats};
+use hub_core::control::ArchiveRow;
 use hub_core::delivery::DeadReason;
 use hub_core::fairness::FlowSample;
 use hub_core::id::{MessageId, ServiceName};
@@ -74,8 +74,6 @@ pub struct StorePorts {
     pub reader: Reader,
     /// Bytes of the group's log that are about to be deleted.
     pub purgeable_log_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// The formats that the cluster writes. The store proposes no command that needs newer ones.
-    pub formats: Arc<dyn Fn() -> Formats + Send + Sync>,
     /// Replicas of messages on other nodes.
     pub replicas: Arc<dyn MessageReplicas>,
     /// The feed that receives the machine's effects and stamps entries for the group.
@@ -116,7 +114,6 @@ impl StoreOptions {
     /// Creates the store, and the service that must run for it.
     #[must_use]
     pub fn build(self, ports: StorePorts) -> (StoreService, Store) {
-        ports.feed.watch_formats(Arc::clone(&ports.formats));
         ports.feed.watch_scheduled_limit(self.scheduled_limit.clone());
         let disk = DiskGuard::new(self.data_folder.clone(), self.disk_limit.clone());
         let inner = Arc::new(Inner { options: self, ports, disk, quorum_disk_low: AtomicBool::new(false) });
@@ -125,18 +122,6 @@ impl StoreOptions {
 }
 
 impl Inner {
-    /// Whether every node can read commands of these formats.
-    fn supports(&self, formats: Formats) -> bool {
-        (self.ports.formats)() >= formats
-    }
-
-    fn require(&self, formats: Formats) -> Result<(), StoreError> {
-        if self.supports(formats) {
-            return Ok(());
-        }
-        Err(StoreError::Unavailable { reason: formats.upgrade_required_message(), retryable: true })
-    }
-
     fn headroom(&self) -> Result<DiskHeadroom, StoreError> {
         let reusable =
             || self.ports.reader.free_bytes().bytes().saturating_add((self.ports.purgeable_log_bytes)());
@@ -189,9 +174,7 @@ impl MessageStore for Store {
         }
 
         let mut items: Vec<_> = messages.into_iter().map(Item::from).collect();
-        if inner.supports(Formats::V0_5) {
-            compress(&mut items);
-        }
+        compress(&mut items);
 
         // A large batch becomes a few commands, which the group writes together with those of other callers.
         let commands = insert_commands(items, mode, *inner.options.backlog.get());
@@ -267,8 +250,6 @@ impl MessageStore for Store {
     }
 
     async fn erase(&self, erasure: Erasure, deadline: Instant) -> Result<Vec<Option<Status>>, StoreError> {
-        self.inner.require(Formats::V0_4)?;
-
         match self.inner.propose(Command::Erase(erasure), deadline).await? {
             Reply::Statuses(all) => Ok(all),
             other => Err(unexpected_reply(&other)),
@@ -359,8 +340,7 @@ impl MessageStore for Store {
                 dead.push((target, reason, old));
             }
         }
-        let marks_unreleased = self.inner.supports(Formats::V0_3);
-        let command = Command::Sweep(Sweep { limit, retention, unregistered, marks_unreleased });
+        let command = Command::Sweep(Sweep { limit, retention, unregistered, marks_unreleased: true });
         let proposal = Submitted { request: self.inner.ports.ids.request_id(), command };
         match self.inner.propose_in_term(term, proposal, deadline).await? {
             Reply::Swept(report) => Ok(SweepReport { dead, ..report }),

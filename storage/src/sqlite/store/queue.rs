@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use hub_core::control::Formats;
 use hub_core::delivery::{AttemptOutcome, Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::{AGING_INTERVAL, Attempt};
@@ -118,10 +117,10 @@ impl DeliveryQueue for Store {
     }
 
     async fn claim(&self, free_slots: Vec<FreeSlots>, deadline: Instant) -> Result<Vec<Claimed>, StoreError> {
-        let free_slots = self.inner.in_current_formats(free_slots);
-        let aging_interval = if self.inner.supports(Formats::V0_2) { AGING_INTERVAL } else { Duration::ZERO };
         self.propose_claim(
-            |owner, term| Command::Claim(ClaimDue { owner, term, free_slots, aging_interval }),
+            |owner, term| {
+                Command::Claim(ClaimDue { owner, term, free_slots, aging_interval: AGING_INTERVAL })
+            },
             deadline,
         )
         .await
@@ -133,9 +132,6 @@ impl DeliveryQueue for Store {
         lease: Duration,
         deadline: Instant,
     ) -> Result<Option<Claimed>, StoreError> {
-        if !self.inner.supports(Formats::V0_3) {
-            return Ok(None);
-        }
         let ports = &self.inner.ports;
         let Some(message) = ports.reader.untried(target, ports.clock.now()).await? else { return Ok(None) };
         let command = |owner, term| Command::ClaimOne(ClaimOne { owner, term, message, lease });
@@ -175,14 +171,6 @@ fn split_settlements(settlements: Vec<Settlement>) -> Vec<Vec<Settlement>> {
 }
 
 impl Inner {
-    /// Removes the limits on bytes while a node may run a version that cannot read them.
-    pub(super) fn in_current_formats(&self, mut free_slots: Vec<FreeSlots>) -> Vec<FreeSlots> {
-        if !self.supports(Formats::V0_5) {
-            free_slots.iter_mut().for_each(|want| want.max_bytes = u64::MAX);
-        }
-        free_slots
-    }
-
     pub(super) async fn settle(
         &self,
         settlements: Vec<Settlement>,

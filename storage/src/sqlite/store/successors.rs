@@ -5,7 +5,6 @@
 
 use std::time::Instant;
 
-use hub_core::control::Formats;
 use hub_core::delivery::{SettleOutcome, Settlement};
 use hub_core::id::ServiceName;
 use hub_core::message::AGING_INTERVAL;
@@ -27,7 +26,7 @@ impl Store {
     ) -> Result<Vec<bool>, StoreError> {
         let inner = &self.inner;
         let ports = &inner.ports;
-        let Some(term) = inner.leader_term().filter(|_| inner.supports(Formats::V0_4)) else {
+        let Some(term) = inner.leader_term() else {
             return inner.propose_settlements(settlements, deadline).await;
         };
         let slots = ReservedSlots::reserve(&ports.feed, self.targets_of_heads(&settlements).await);
@@ -36,7 +35,7 @@ impl Store {
         }
 
         let request = ports.ids.request_id();
-        let (owner, free_slots) = (ports.feed.node(), inner.in_current_formats(slots.free.clone()));
+        let (owner, free_slots) = (ports.feed.node(), slots.free.clone());
         let claim = Command::ClaimNext(ClaimDue { owner, term, free_slots, aging_interval: AGING_INTERVAL });
         let proposals = vec![
             Submitted { request: ports.ids.request_id(), command: Command::Settle(settlements.clone()) },

@@ -3,21 +3,23 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hub_core::control::Formats;
 use hub_core::delivery::{Ack, DeadReason, SettleOutcome, Settlement};
-use hub_core::history::{DEFAULT_KEY_RETENTION, MIN_HISTORY};
-use hub_core::id::{MessageId, NodeId};
+use hub_core::history::MIN_HISTORY;
+use hub_core::id::{MessageId, NodeId, RequestId};
 use hub_core::job::HistoryRange;
 use hub_core::message::{Extras, Fingerprint, HoldKind, IdempotencyKey, NewMessage, derived_id};
 use hub_core::origin::ScheduleOrigin;
-use hub_core::port::{AcceptMode, Accepted, Clock, ConsumerQueue, MessageStore, StateMachine, Take};
+use hub_core::port::{
+    AcceptMode, Accepted, Clock, ConsumerQueue, MessageStore, Replicator, StateMachine, Submitted, Take,
+};
 use hub_core::time::Timestamp;
 use tempfile::TempDir;
+use uuid::Uuid;
 
 use super::{open, save};
 use crate::sqlite::{
-    DiskLimit, Feed, HistoryCursor, NeededHistory, Options, Reader, SqliteMachine, Store, StoreOptions,
-    StorePorts,
+    Command, DiskLimit, Feed, HistoryCursor, NeededHistory, Options, Reader, SqliteMachine, Store,
+    StoreOptions,
 };
 use crate::suite::{LocalReplicator, ManualClock, TestSlots, plain_message, store_ports};
 
@@ -37,10 +39,6 @@ impl Node {
     }
 
     async fn open(folder: TempDir, clock: Arc<ManualClock>) -> Self {
-        Self::open_with(Formats::NEWEST, folder, clock).await
-    }
-
-    async fn open_with(formats: Formats, folder: TempDir, clock: Arc<ManualClock>) -> Self {
         let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
         let machine =
             Options { folder: folder.path().join("db"), readers: 1 }.open(feed.clone()).await.unwrap();
@@ -50,7 +48,7 @@ impl Node {
         let mut options = StoreOptions::new(folder.path().to_owned());
         options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
         let ports = store_ports(log.clone(), reader.clone(), feed, clock.clone());
-        let (_, store) = options.build(StorePorts { formats: Arc::new(move || formats), ..ports });
+        let (_, store) = options.build(ports);
         Self { store, reader, log, clock, folder }
     }
 
@@ -140,13 +138,15 @@ impl Node {
 
 #[tokio::test]
 async fn the_limit_takes_the_oldest_history_and_no_more_than_it_must() {
-    // These formats have no compression.
-    let node = Node::open_with(Formats::V0_4, tempfile::tempdir().unwrap(), Arc::default()).await;
+    let node = Node::new().await;
     let mut ids = Vec::new();
     for _ in 0..4 {
-        ids.push(
-            node.deliver(NewMessage { content: "1".repeat(1 << 20).into(), ..node.message("large") }).await,
-        );
+        // Past the store, which would compress the content.
+        let large = NewMessage { content: "1".repeat(1 << 20).into(), ..node.message("large") };
+        ids.push(large.id);
+        let commands = [super::insert([large.clone()]), Command::Cancel(large.id)];
+        let submit = |command| Submitted { request: RequestId(Uuid::nil()), command };
+        node.log.propose_in_term(1, commands.map(submit).into(), node.deadline()).await.unwrap();
         node.clock.advance(MIN_HISTORY);
     }
 
@@ -270,16 +270,6 @@ async fn a_backup_without_history_keeps_what_anything_needs() {
     assert_eq!(restored.store.usage().await.unwrap().trimmed_until, node.clock.now());
     assert_eq!(restored.accept(restored.keyed()).await.id, old);
     assert_eq!(restored.store.usage().await.unwrap().key_retention, HOUR);
-}
-
-#[tokio::test]
-async fn the_retention_of_keys_cannot_change_until_the_upgrade_to_0_4_is_finished() {
-    let node = Node::open_with(Formats::V0_3, tempfile::tempdir().unwrap(), Arc::default()).await;
-
-    let error = node.store.set_key_retention(HOUR, node.deadline()).await.unwrap_err();
-
-    assert!(error.to_string().contains("0.4.0 or newer"), "{error}");
-    assert_eq!(node.store.usage().await.unwrap().key_retention, DEFAULT_KEY_RETENTION);
 }
 
 #[tokio::test]

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use hub_core::control::Formats;
 use hub_core::delivery::{Claim, SettleOutcome, Settlement};
 use hub_core::id::{MessageId, NodeId, ServiceName};
 use hub_core::message::NewMessage;
@@ -12,7 +11,7 @@ use hub_core::port::{AcceptMode, Clock, DeliveryQueue, FreeSlots, MessageStore, 
 use tempfile::TempDir;
 
 use super::id;
-use crate::sqlite::{DiskLimit, Feed, Options, SqliteMachine, Store, StoreOptions, StorePorts};
+use crate::sqlite::{DiskLimit, Feed, Options, SqliteMachine, Store, StoreOptions};
 use crate::suite::{LocalReplicator, ManualClock, TestSlots, plain_message, store_ports};
 
 const LEASE: Duration = Duration::from_secs(30);
@@ -40,7 +39,7 @@ struct Leader {
 
 impl Leader {
     /// Has a message for each of the ordering keys. Also returns the claim of the first.
-    async fn new(formats: Formats, keys: &[&str]) -> (Self, Claim) {
+    async fn new(keys: &[&str]) -> (Self, Claim) {
         let folder = tempfile::tempdir().unwrap();
         let (slots, clock) = (Arc::<TestSlots>::default(), Arc::<ManualClock>::default());
         let feed = Feed::new(NodeId(1), slots.clone());
@@ -52,7 +51,7 @@ impl Leader {
         let mut options = StoreOptions::new(folder.path().to_owned());
         options.disk_limit = DiskLimit { bytes: 0, percent: 0 }.into();
         let ports = store_ports(log.clone(), reader, feed.clone(), clock.clone());
-        let (_, store) = options.build(StorePorts { formats: Arc::new(move || formats), ..ports });
+        let (_, store) = options.build(ports);
         feed.leadership_started(1);
         let leader = Self { store, feed, slots, log, clock, _folder: folder };
 
@@ -91,7 +90,7 @@ fn only_claim(signal: &QueueSignal) -> Claim {
 
 #[tokio::test]
 async fn a_key_moves_on_with_each_entry_while_a_slot_is_free() {
-    let (leader, mut head) = Leader::new(Formats::V0_4, &["a"; 3]).await;
+    let (leader, mut head) = Leader::new(&["a"; 3]).await;
     leader.slots.grant(&target(), 3);
 
     for next in [id(2), id(3)] {
@@ -107,22 +106,17 @@ async fn a_key_moves_on_with_each_entry_while_a_slot_is_free() {
 }
 
 #[tokio::test]
-async fn without_a_free_slot_or_before_the_upgrade_the_next_head_is_only_due() {
-    for (formats, free) in [(Formats::V0_4, 0), (Formats::V0_3, 1)] {
-        let (leader, head) = Leader::new(formats, &["a"; 2]).await;
-        leader.slots.grant(&target(), free);
+async fn without_a_free_slot_the_next_head_is_only_due() {
+    let (leader, head) = Leader::new(&["a"; 2]).await;
 
-        leader.settle(head).await;
-        assert_eq!(
-            (leader.signals(), leader.slots.free(&target())),
-            (vec![QueueSignal::Due(target())], free)
-        );
-    }
+    leader.settle(head).await;
+
+    assert_eq!((leader.signals(), leader.slots.free(&target())), (vec![QueueSignal::Due(target())], 0));
 }
 
 #[tokio::test]
 async fn a_key_that_has_waited_longer_gets_the_slot() {
-    let (leader, head) = Leader::new(Formats::V0_4, &["a", "b", "a"]).await;
+    let (leader, head) = Leader::new(&["a", "b", "a"]).await;
     leader.slots.grant(&target(), 1);
 
     leader.settle(head).await;
@@ -133,7 +127,7 @@ async fn a_key_that_has_waited_longer_gets_the_slot() {
 
 #[tokio::test]
 async fn a_result_that_comes_too_late_claims_nothing_and_returns_the_slot() {
-    let (leader, head) = Leader::new(Formats::V0_4, &["a"; 2]).await;
+    let (leader, head) = Leader::new(&["a"; 2]).await;
     leader.slots.grant(&target(), 1);
 
     let late = delivered(Claim { term: 0, ..head });
@@ -143,7 +137,7 @@ async fn a_result_that_comes_too_late_claims_nothing_and_returns_the_slot() {
 
 #[tokio::test]
 async fn a_claim_whose_term_has_ended_meanwhile_is_released_with_its_slot() {
-    let (leader, head) = Leader::new(Formats::V0_4, &["a"; 2]).await;
+    let (leader, head) = Leader::new(&["a"; 2]).await;
     leader.slots.grant(&target(), 1);
 
     leader.feed.leadership_lost(1);
@@ -155,7 +149,7 @@ async fn a_claim_whose_term_has_ended_meanwhile_is_released_with_its_slot() {
 
 #[tokio::test]
 async fn the_claim_ends_no_expired_lease_whose_result_is_still_to_come() {
-    let (leader, head) = Leader::new(Formats::V0_4, &["a", "b", "a"]).await;
+    let (leader, head) = Leader::new(&["a", "b", "a"]).await;
     let other = leader.store.claim(one_slot(), leader.deadline()).await.unwrap().remove(0).claim;
     leader.clock.advance(LEASE * 2);
     leader.slots.grant(&target(), 1);

@@ -72,7 +72,8 @@ async fn interrupted_upgrade() -> TestDatabase {
     let _writer = begin_write(&db, "deliveries").await;
 
     let terminate = format!("SELECT count(pg_terminate_backend(pid)) FROM {WAITING_SESSIONS}");
-    let kill = wait_until("the waiting migration is killed", || async { db.query_i64(&terminate).await == 1 });
+    let kill =
+        wait_until("the waiting migration is killed", || async { db.query_i64(&terminate).await == 1 });
     let (prepared, ()) = tokio::join!(prepare(db.secret(), deadline()), kill);
 
     assert!(!prepared.unwrap_err().is_permanent());
