@@ -1,0 +1,132 @@
+//! Counts and samples the queue of one target.
+//!
+//! The statements name every priority, so that a condition on `due` is a range of the index.
+
+use std::sync::LazyLock;
+
+use async_trait::async_trait;
+use hub_core::fairness::{DueProfile, FlowSample, SampledMessage};
+use hub_core::id::ServiceName;
+use hub_core::message::Priority;
+use hub_core::port::{BacklogSize, Clock, StoreError};
+use hub_core::time::Timestamp;
+use sqlx::Sqlite;
+use sqlx::query::Query;
+use sqlx::sqlite::{SqliteArguments, SqliteRow};
+use tokio::sync::OnceCell;
+
+use super::Reader;
+use crate::queue_reader::QueueReader;
+use crate::sqlite::column;
+use crate::sqlite::error::DbError;
+
+/// The due time of the messages behind the head of an ordering key.
+const BEHIND_HEAD: Timestamp = Timestamp::MAX;
+
+/// For target `?1`, the times of the messages at each rank of each priority that are due at the time `?2`. An `OFFSET` cannot
+/// come from a column, so each rank has its own part.
+static DUE_TIMES: LazyLock<String> = LazyLock::new(|| {
+    let parts = DueProfile::RANKS.map(|rank| {
+        format!(
+            "SELECT p.priority, (SELECT d.due FROM deliveries d INDEXED BY deliveries_due \
+                WHERE d.target = ?1 AND d.priority = p.priority AND d.owner IS NULL AND d.due <= ?2 \
+                ORDER BY d.due LIMIT 1 OFFSET {rank}) AS due FROM priorities p"
+        )
+    });
+    format!(
+        "WITH priorities (priority) AS (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)), times AS MATERIALIZED ({}) \
+         SELECT priority, due FROM times WHERE due IS NOT NULL ORDER BY due",
+        parts.join(" UNION ALL ")
+    )
+});
+
+/// The queues, with the clock that says what is due.
+pub(in crate::sqlite) struct Queues<'a> {
+    reader: &'a Reader,
+    clock: &'a dyn Clock,
+    /// Only the first read forces a commit: one for each would slow down a busy node.
+    committed: OnceCell<()>,
+}
+
+impl Reader {
+    pub(in crate::sqlite) const fn queues<'a>(&'a self, clock: &'a dyn Clock) -> Queues<'a> {
+        Queues { reader: self, clock, committed: OnceCell::const_new() }
+    }
+}
+
+impl Queues<'_> {
+    pub(in crate::sqlite) async fn count_due(&self, target: &ServiceName) -> Result<u64, DbError> {
+        let query = sqlx::query(include_str!("count_due.sql"))
+            .bind(target.as_str())
+            .bind(self.clock.now().as_millis());
+        self.fetch(query).await?.first().map_or(Ok(0), |row| column::unsigned(row, "count"))
+    }
+
+    async fn fetch(&self, query: Query<'_, Sqlite, SqliteArguments>) -> Result<Vec<SqliteRow>, DbError> {
+        self.committed.get_or_try_init(|| async { self.reader.up_to_date_pool().await.map(drop) }).await?;
+
+        query.fetch_all(&self.reader.pool()).await.map_err(DbError::sql("measuring a queue"))
+    }
+}
+
+#[async_trait]
+impl QueueReader for Queues<'_> {
+    async fn sum_scheduled(
+        &self,
+        target: &ServiceName,
+        max_rows: u32,
+    ) -> Result<Option<BacklogSize>, StoreError> {
+        let query = sqlx::query(include_str!("sum_scheduled.sql"))
+            .bind(target.as_str())
+            .bind(self.clock.now().as_millis())
+            .bind(BEHIND_HEAD.as_millis())
+            .bind(max_rows);
+        Ok(self.fetch(query).await?.first().map(read_size).transpose()?)
+    }
+
+    async fn subtract_unscheduled(
+        &self,
+        target: &ServiceName,
+        max_rows: u32,
+    ) -> Result<Option<BacklogSize>, StoreError> {
+        let query = sqlx::query(include_str!("subtract_unscheduled.sql"))
+            .bind(target.as_str())
+            .bind(self.clock.now().as_millis())
+            .bind(BEHIND_HEAD.as_millis())
+            .bind(max_rows);
+        Ok(self.fetch(query).await?.first().map(read_size).transpose()?)
+    }
+
+    async fn due_times(&self, target: &ServiceName) -> Result<Vec<(Priority, Timestamp)>, StoreError> {
+        let query = sqlx::query(DUE_TIMES.as_str()).bind(target.as_str()).bind(self.clock.now().as_millis());
+        let read = |row: &SqliteRow| Ok((column::priority(row, "priority")?, column::time(row, "due")?));
+        self.fetch(query).await?.iter().map(read).collect()
+    }
+
+    async fn pick(
+        &self,
+        target: &ServiceName,
+        waiting: BacklogSize,
+    ) -> Result<Vec<SampledMessage>, StoreError> {
+        let query = sqlx::query(include_str!("pick.sql"))
+            .bind(target.as_str())
+            .bind(self.clock.now().as_millis())
+            .bind(BEHIND_HEAD.as_millis())
+            .bind(FlowSample::stride(waiting).cast_signed())
+            .bind(FlowSample::MAX_LEN);
+        Ok(self.fetch(query).await?.iter().map(read_sampled).collect::<Result<_, _>>()?)
+    }
+}
+
+fn read_sampled(row: &SqliteRow) -> Result<SampledMessage, DbError> {
+    Ok(SampledMessage::new(
+        column::parse(row, "sender_service")?,
+        column::extras(row, "extras")?.as_deref(),
+        column::priority(row, "priority")?,
+        column::get(row, "is_delayed")?,
+    ))
+}
+
+fn read_size(row: &SqliteRow) -> Result<BacklogSize, DbError> {
+    Ok(BacklogSize { count: column::unsigned(row, "count")?, bytes: column::unsigned(row, "bytes")? })
+}
