@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Extras, Message};
+use super::{Extras, Message, Status};
 use crate::id::{MessageId, ServiceName};
 use crate::time::Timestamp;
 use crate::transaction::TransactionId;
@@ -91,6 +91,12 @@ impl NewMessage {
     pub fn may_start(&self, now: Timestamp) -> bool {
         let is_over = self.expires_at.is_some_and(|end| end <= now) || self.too_old_at <= now;
         self.hold.is_none() && !is_over && !self.is_scheduled(now)
+    }
+
+    /// The status that it is stored with, unless its backlog is full.
+    #[must_use]
+    pub const fn initial_status(&self) -> Status {
+        if self.hold.is_some() { Status::Held } else { Status::Pending }
     }
 
     /// Whether its sender has scheduled it for a time after `now`.

@@ -74,7 +74,7 @@ impl Duplicate {
         {
             return Ok(Accepted {
                 id: MessageId(id),
-                status: initial_status(&original.message),
+                status: original.message.initial_status(),
                 created_at,
                 replayed: true,
             });
@@ -190,7 +190,7 @@ fn accept_result(row: &PendingRow, retry_after: Duration) -> AcceptResult {
     let message = &row.message;
     let accepted = |created_at| Accepted {
         id: message.id,
-        status: initial_status(message),
+        status: message.initial_status(),
         created_at,
         replayed: false,
     };
@@ -210,10 +210,6 @@ fn accept_result(row: &PendingRow, retry_after: Duration) -> AcceptResult {
         // This happens only in an atomic batch that was refused before it was written.
         None => Err(AcceptRefusal::BatchRefused),
     }
-}
-
-const fn initial_status(message: &NewMessage) -> Status {
-    if message.hold.is_some() { Status::Held } else { Status::Pending }
 }
 
 fn backlog_full(target: &ServiceName, bound: BacklogBound, retry_after: Duration) -> AcceptRefusal {

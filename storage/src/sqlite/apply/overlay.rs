@@ -5,7 +5,6 @@ use hub_core::message::{ClaimHolder, ClaimSummary, NewMessage, Record, Summary};
 
 use super::working_set::WorkingSet;
 use crate::sqlite::table::deliveries::DeliveryRow;
-use crate::sqlite::table::messages::initial_status;
 
 /// Messages by where a reader finds them.
 #[derive(Default)]
@@ -25,7 +24,7 @@ pub(in crate::sqlite) fn initial_summary(message: &NewMessage) -> Summary {
         target: message.target.clone(),
         created_at: message.created_at,
         expires_at: message.expires_at,
-        status: initial_status(message),
+        status: message.initial_status(),
         attempt: 0,
         claim: None,
         retry_count: 0,
@@ -72,7 +71,7 @@ impl WorkingSet {
         let message = self.get(id)?.unwritten()?;
         Some(Record {
             message: message.to_message(),
-            status: initial_status(message),
+            status: message.initial_status(),
             retry_count: 0,
             processed_at: None,
             error_message: None,

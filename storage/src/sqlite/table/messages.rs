@@ -184,11 +184,6 @@ pub(in crate::sqlite) fn checksum(message: &Message) -> u32 {
     sum.0
 }
 
-/// The status in the row of a new message.
-pub(in crate::sqlite) const fn initial_status(message: &NewMessage) -> Status {
-    if message.hold.is_some() { Status::Held } else { Status::Pending }
-}
-
 /// An update of the columns that change.
 #[derive(Clone, Debug)]
 pub(in crate::sqlite) struct RowUpdate {
@@ -208,7 +203,7 @@ impl RowUpdate {
     pub(in crate::sqlite) fn initial(seq: i64, message: &NewMessage) -> Self {
         Self {
             seq,
-            status: initial_status(message),
+            status: message.initial_status(),
             processed_at: None,
             retry_count: 0,
             attempt: 0,
@@ -445,7 +440,7 @@ impl MessageState {
             deliver_at: message.deliver_at,
             expires_at: message.expires_at,
             too_old_at: message.too_old_at,
-            status: initial_status(message),
+            status: message.initial_status(),
             attempt: 0,
             retry_count: 0,
             may_have_arrived: false,
