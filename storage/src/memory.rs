@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_all_permits_is_forgotten() {
+    fn a_caller_whose_permits_are_refilled_is_forgotten() {
         let clock = clock();
         let cache = LocalCache::new(clock.clone(), Arc::new(|| 1));
         for caller in 0..5_000 {

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_not_shared_and_are_left_in_time() {
+    fn a_counter_shard_has_one_user_and_is_retired_after_its_last_use() {
         let shards = CounterShards::new(7);
         let one = shards.acquire();
         let other = shards.acquire();

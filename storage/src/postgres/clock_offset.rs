@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_answer_is_no_gap() {
+    fn a_slow_answer_does_not_count_as_a_clock_offset() {
         for database_time in [1_000, 5_000, 9_000, 9_999, 1] {
             assert_eq!(
                 ClockOffset::measure(plain(1_000), at(database_time), plain(9_000)),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_runs_ahead_has_a_gap_to_a_right_clock() {
+    fn a_cluster_whose_time_is_ahead_has_an_offset_to_a_correct_database_clock() {
         let now = |millis| Moment { time: at(DAY + millis), date: at(millis) };
         let offset = ClockOffset::measure(now(5_000), at(5_010), now(5_020));
         assert_eq!((offset.millis(), offset.to_cluster_time(at(5_000))), (-DAY, at(DAY + 5_000)));

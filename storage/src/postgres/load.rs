@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_another_limit_of_age_each_target_is_looked_at_again() {
+    fn each_target_is_checked_again_when_the_age_limit_changes() {
         let loads = LoadTracker::default();
         let now = Timestamp::EPOCH;
         let target: ServiceName = "target".parse().unwrap();

@@ -496,7 +496,7 @@ mod tests {
     use crate::suite::RealClock;
 
     #[test]
-    fn a_server_that_answers_others_is_not_away() {
+    fn one_slow_statement_does_not_mark_a_server_as_down_while_it_answers_others() {
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);

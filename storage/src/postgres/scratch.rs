@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_database_changes() {
+    fn the_url_of_a_scratch_database_differs_only_in_the_database_name() {
         let other = |url: &str| with_database(&url.into(), "own").unwrap().expose_secret().to_owned();
         assert_eq!(
             other("postgres://a:b%40@db:1/hub?sslmode=require"),

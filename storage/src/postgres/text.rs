@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_texts_stay_different() {
+    fn different_texts_stay_different_when_they_are_encoded_for_the_database() {
         let texts = ["a\0", "a\\0", "a\\\\0", "a\0\\", "a"];
         let stored: Vec<_> = texts.iter().map(|text| escape(text)).collect();
         for (at, text) in stored.iter().enumerate() {
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_json_is_found() {
+    fn json_that_jsonb_may_refuse_is_detected() {
         for odd in [r#"{"a":"\u0000"}"#, r#"{"a":1e999999}"#, r#"{"a":2E5}"#] {
             assert!(may_be_invalid_jsonb(odd), "{odd}");
         }

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_is_read_back_and_a_burial_is_not() {
+    fn a_batch_of_ids_is_decoded_and_a_dead_letter_notice_is_not() {
         let prefix: Prefix = "hub".parse().unwrap();
         let sent = |payload: &Payload| {
             let queue = payload.queue(&prefix);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_alike_travels_together_and_only_so_much() {
+    fn only_similar_messages_share_a_batch_and_its_size_is_limited() {
         let messages = [(1, "a", 4), (2, "b", 4), (3, "a", 4), (4, "a", 9), (5, "b", 4), (6, "a", 4)];
         let messages = messages.map(|(id, target, priority)| outgoing(id, target, priority)).to_vec();
         let batches =

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_gate_lets_nothing_in() {
+    fn nothing_is_reserved_while_publishing_is_paused() {
         let flow = FlowControl::new(2);
         assert!(!flow.try_reserve(&name("a")));
         assert_eq!(flow.capacity(&name("a")), 0);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_window_lets_nothing_in_until_something_is_consumed_or_seen() {
+    fn a_full_window_admits_nothing_until_messages_are_consumed_or_the_depth_is_read() {
         let flow = FlowControl::new(2);
         let a = name("a");
         flow.set_open(true);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_leaves_room_for_what_is_parked() {
+    fn new_messages_leave_room_in_the_window_for_parked_ones() {
         let flow = FlowControl::new(4);
         let a = name("a");
         flow.set_open(true);
@@ -256,7 +256,7 @@ mod tests {
     proptest! {
         /// In any sequence of events, flow control admits no more than fit besides those pending and queued.
         #[test]
-        fn never_more_than_the_limit(ops in prop::collection::vec((0..5_u8, 0..8_u32), 0..200)) {
+        fn flow_control_never_admits_more_than_its_window(ops in prop::collection::vec((0..5_u8, 0..8_u32), 0..200)) {
             let flow = FlowControl::new(6);
             let a = name("a");
             flow.set_open(true);

@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_in_line_is_taken_first() {
+    fn prefetched_messages_are_taken_by_priority_and_then_by_age() {
         let buffers = PrefetchBuffers::new(1);
         let now = start();
         let epoch = buffers.next_epoch();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn none_waits_for_ever() {
+    fn an_old_message_of_low_priority_goes_before_newer_ones() {
         // Ids begin with their time in milliseconds.
         let minute = |at: u128| (at * 60_000) << 80;
         let [lowest, usual, highest] =
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_grows_with_what_can_be_used_and_is_told_once() {
+    fn the_prefetch_demand_follows_the_free_slots_and_each_change_is_reported_once() {
         let buffers = PrefetchBuffers::new(1);
         let now = start();
         let target: ServiceName = "a".parse().unwrap();
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_travel_together_while_they_do_not_pile_up() {
+    fn messages_are_published_in_batches_only_while_they_do_not_pile_up() {
         let buffers = PrefetchBuffers::new(1);
         let now = start();
         let epoch = buffers.next_epoch();
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_lapsed_is_acknowledged() {
+    fn the_broker_entry_of_an_expired_claim_is_acknowledged() {
         let buffers = PrefetchBuffers::new(1);
         let now = start();
         let epoch = buffers.next_epoch();

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ours_has_no_owner() {
+    fn the_name_of_a_foreign_queue_maps_to_no_service() {
         let prefix: Prefix = "hub".parse().unwrap();
         for queue in ["hub", "hub.", "hubs.a", "other.a", "hub.=", "hub.=a", "hub.dlq."] {
             assert_eq!(prefix.parse_queue_name(queue), None, "{queue}");

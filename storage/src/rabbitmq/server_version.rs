@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_found_once_it_is_whole() {
+    fn the_brokers_version_is_parsed_only_once_all_its_bytes_have_arrived() {
         let received = b"....\x08platformS\x00\x00\x00\x03OTP\x07versionS\x00\x00\x00\x054.0.5...";
         assert_eq!(parse_version(received), Some("4.0.5".to_owned()));
         for end in 0..received.len() - 3 {

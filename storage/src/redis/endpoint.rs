@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_has_no_password() {
+    fn an_endpoint_is_displayed_without_its_password() {
         for (url, shown) in [
             ("redis://cache", "redis://cache:6379/0"),
             ("redis://:hush@cache:7000/3", "redis://cache:7000/3"),
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_redis_is_refused_without_its_password() {
+    fn an_invalid_redis_url_is_refused_without_showing_its_password() {
         for url in [
             "",
             "cache:6379",

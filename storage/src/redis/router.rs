@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_does_not_know_its_name_is_where_the_url_says() {
+    fn a_redirect_without_a_host_uses_the_host_of_the_url() {
         let like = ConnectionAddr::Tcp("cache".to_owned(), 6379);
         for (address, found) in [
             ("10.0.0.7:7001", Some(("10.0.0.7", 7001))),

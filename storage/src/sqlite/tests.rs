@@ -174,7 +174,7 @@ fn save(snapshot: &dyn SnapshotReader, dir: &Path) -> SnapshotFile {
 }
 
 #[tokio::test]
-async fn what_was_applied_is_there_after_a_restart_and_is_not_applied_twice() {
+async fn applied_entries_survive_a_restart_and_are_not_applied_twice() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     assert_eq!(machine.applied(), AppliedMark::default());
@@ -283,7 +283,7 @@ async fn a_reader_that_gives_up_leaves_no_commit_half_done() {
 }
 
 #[tokio::test]
-async fn a_claim_ends_only_so_many_that_are_past_their_end() {
+async fn one_claim_ends_a_limited_number_of_expired_messages() {
     const OLD: u64 = 2_300;
     let folder = tempfile::tempdir().unwrap();
     let feed = Feed::new(NodeId(1), Arc::<TestSlots>::default());
@@ -386,7 +386,7 @@ async fn a_checkpoint_does_not_promise_what_a_reader_holds_back() {
 }
 
 #[tokio::test]
-async fn a_copy_is_made_while_entries_are_applied_and_taken_in_whole() {
+async fn a_snapshot_taken_while_entries_are_applied_is_installed_whole() {
     let source = tempfile::tempdir().unwrap();
     let target = tempfile::tempdir().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -437,7 +437,7 @@ async fn a_snapshot_needs_no_copy_and_stays_the_same_through_commits_and_checkpo
 }
 
 #[tokio::test]
-async fn a_crash_between_any_two_steps_of_taking_in_a_copy_leaves_one_state_whole() {
+async fn a_crash_at_any_step_of_installing_a_snapshot_leaves_the_old_or_the_new_state() {
     for steps in 0..=3 {
         let target = tempfile::tempdir().unwrap();
         let dir = tempfile::tempdir().unwrap();
@@ -470,7 +470,7 @@ async fn a_crash_between_any_two_steps_of_taking_in_a_copy_leaves_one_state_whol
 }
 
 #[tokio::test]
-async fn a_copy_that_is_not_what_was_sent_changes_nothing() {
+async fn a_snapshot_that_differs_from_its_announcement_changes_nothing() {
     let target = tempfile::tempdir().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut machine = open(target.path()).await.unwrap();
@@ -525,7 +525,7 @@ async fn a_copy_whose_open_rows_are_damaged_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_lost_or_damaged_pointer_is_said_and_not_guessed() {
+async fn a_lost_or_damaged_pointer_to_the_database_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open(folder.path()).await.unwrap();
     apply(&mut machine, 1..=3).await;
@@ -566,7 +566,7 @@ fn size(folder: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn a_file_gives_back_the_pages_that_it_has_no_use_for() {
+async fn the_database_file_releases_its_free_pages() {
     let folder = tempfile::tempdir().unwrap();
     let (mut machine, full) = emptied(folder.path()).await;
     let mut next = 41;

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_writer_does_its_part_when_the_log_is_long() {
+    async fn the_writer_checkpoints_by_itself_when_the_write_ahead_log_is_long() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("messages.db");
         let mut writer = with_table(&path).await;
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_connection_that_fails_is_not_passed_over() {
+    async fn a_failure_of_the_checkpoint_connection_is_reported() {
         let mut checkpointer = of_a_deleted_file();
         // Its thread determines how soon it fails.
         let failed = match checkpointer.after_commit(CHECKPOINT_AFTER_COMMANDS, CheckpointResult::default()) {

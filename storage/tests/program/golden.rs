@@ -411,7 +411,7 @@ fn replies_of_every_release_are_read() {
 }
 
 #[test]
-fn what_is_written_can_be_read() {
+fn every_command_and_reply_decodes_to_what_was_encoded() {
     for (name, command) in commands() {
         assert_eq!(Command::decode(command.encode()).unwrap(), Decoded::Value(command), "{name}");
     }

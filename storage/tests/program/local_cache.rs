@@ -7,7 +7,7 @@ use hub_storage::suite::ManualClock;
 use hub_storage::suite::shared_cache::{Nodes, cases};
 
 #[tokio::test]
-async fn a_node_by_itself_passes_every_case() {
+async fn the_local_cache_passes_every_case() {
     let cases = cases();
     for case in &cases {
         let cache = Arc::new(LocalCache::new(Arc::new(ManualClock::default()), Arc::new(|| 1)));

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn beside_a_flush_another_begins_for_a_crowd_or_when_it_is_stuck() {
+    async fn a_second_flush_begins_if_many_messages_wait_or_the_first_is_stuck() {
         let queue = WriteQueue::default();
         let push = || queue.push(unit(1, false)).unwrap();
         push();

@@ -212,7 +212,7 @@ fn a_leader_again_uses_only_claims_of_its_own_term() {
 }
 
 #[test]
-fn what_was_not_taken_in_time_is_given_back() {
+fn claims_that_were_not_handed_over_before_leadership_ended_are_released() {
     let (feed, slots) = leader_feed(1);
     let one = stamped(&feed, 1, item(1));
     feed.publish(inserted(1, &one));

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_room_is_left_alone() {
+    fn a_nearly_full_disk_is_exhausted_whatever_space_is_reusable() {
         let limit = DiskLimit::default();
         assert_eq!(limit.headroom(space(32, 1_000_000), 0), DiskHeadroom::Low);
         assert_eq!(limit.headroom(space(31, 1_000_000), 900 * MIB), DiskHeadroom::Exhausted);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_looked_at_four_times_a_second_and_recovers_by_itself() {
+    fn free_space_is_read_four_times_a_second_and_a_low_disk_recovers() {
         let guard = DiskGuard::new(PathBuf::new(), DiskLimit::default().into());
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let start = Instant::now();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_system_of_the_folder_is_asked() {
+    fn free_space_is_that_of_the_data_folders_file_system() {
         let folder = tempfile::tempdir().unwrap();
         #[expect(clippy::disallowed_methods, reason = "any moment will do")]
         let now = Instant::now();

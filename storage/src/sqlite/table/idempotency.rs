@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_copy_tells_the_same_and_knows_when_it_is_damaged() {
+    fn the_twin_of_a_key_decodes_to_its_row_and_any_damage_is_detected() {
         let row = KeyRow {
             seq: None,
             fingerprint: Fingerprint([7; 16]),

@@ -562,7 +562,7 @@ async fn a_damaged_attempt_is_replaced_too() {
 }
 
 #[tokio::test]
-async fn a_message_that_its_index_has_otherwise_is_replaced_too() {
+async fn a_message_that_disagrees_with_its_index_is_replaced() {
     let folder = tempfile::tempdir().unwrap();
     close(five_messages(folder.path()).await).await;
     let database = DatabaseFolder::open(folder.path()).unwrap().database();

@@ -54,7 +54,7 @@ async fn diagnosed_problem(db: &TestDatabase) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_locks_the_tables_is_named_and_holds_nobody_up() {
+async fn messages_are_refused_with_the_name_of_the_session_that_locks_the_tables() {
     let db = TestDatabase::migrated().await;
     let node = Node::start(&db.url, 1);
     let mut sent = vec![send(&node).await];

@@ -70,7 +70,7 @@ async fn copies_in_postgres_pass_every_case() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_locks_the_table_holds_up_the_copies_only_for_a_moment() {
+async fn a_locked_table_delays_the_projection_only_briefly() {
     let db = TestDatabase::with_manual_clock().await;
     let copies = PgBreakerProjection::new(db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);
@@ -87,7 +87,7 @@ async fn whoever_locks_the_table_holds_up_the_copies_only_for_a_moment() {
 
 /// The projection has been restored from a backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_was_restored_is_found_out() {
+async fn a_projection_that_was_restored_from_a_backup_is_detected() {
     let db = TestDatabase::with_manual_clock().await;
     let copies = PgBreakerProjection::new(db.secret(), 1, Arc::new(ManualClock::default())).unwrap();
     let deadline = || ManualClock::default().instant() + Duration::from_secs(60);

@@ -216,7 +216,7 @@ async fn claims_that_nobody_got_are_given_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_writes_no_more_is_waited_for() {
+async fn a_read_only_server_serves_reads_and_is_written_to_again_when_it_recovers() {
     let db = TestDatabase::migrated().await;
     let node = Node::start(&db.url, 1);
     let first = node.accept(node.message("target")).await.unwrap();
@@ -248,7 +248,7 @@ async fn a_server_that_writes_no_more_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_says_nothing_holds_nobody_longer_than_the_deadline() {
+async fn calls_to_a_silent_server_end_at_their_deadline() {
     let (db, proxy, node) = behind_proxy().await;
     proxy.set_stalled(true);
     let brief = Duration::from_secs(2);
@@ -289,7 +289,7 @@ fn deadline_in(node: &Node, within: Duration) -> std::time::Instant {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_jsonb_cannot_hold_is_stored_all_the_same() {
+async fn json_that_jsonb_cannot_hold_is_stored() {
     let db = TestDatabase::migrated().await;
     let node = Node::start(&db.url, 1);
     let mut odd = node.message("target");

@@ -140,7 +140,7 @@ async fn open_connections_refuse_a_database_without_the_newest_marker_until_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_is_not_believed_that_a_marker_or_a_message_is_missing() {
+async fn a_standby_that_lacks_a_marker_or_a_message_gives_an_error_instead_of_a_loss() {
     let server = Server::launch(Kind::PostgresHa).await.unwrap();
     prepare(secrecy::SecretString::from(server.url()), deadline()).await.unwrap();
     server.exec(&["ha", "use-standby"]).await.unwrap();

@@ -115,7 +115,7 @@ async fn a_key_is_used_once_whichever_hub_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_dead_hub_held_goes_to_another() {
+async fn the_claims_of_a_dead_hub_go_to_another() {
     let db = TestDatabase::with_manual_clock().await;
     let clock = Arc::new(ManualClock::default());
     let one = Node::start_with(&db.url, 1, clock.clone(), |_| {});
@@ -147,7 +147,7 @@ async fn what_a_dead_hub_held_goes_to_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_hub_has_no_slot_for_another_finds() {
+async fn another_hub_claims_a_message_that_the_accepting_one_has_no_slot_for() {
     let db = TestDatabase::migrated().await;
     let busy = Node::start(&db.url, 1);
     let idle = Node::start(&db.url, 2);
@@ -163,7 +163,7 @@ async fn what_one_hub_has_no_slot_for_another_finds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn counters_of_hubs_that_are_gone_are_put_together() {
+async fn the_counter_shards_of_stopped_hubs_are_merged() {
     let db = TestDatabase::migrated().await;
     for number in 1..4 {
         let node = Node::start(&db.url, number);

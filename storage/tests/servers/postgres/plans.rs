@@ -36,7 +36,7 @@ const DELETE_DELIVERIES: &str = "DELETE FROM deliveries";
 const VACUUM_ANALYZE: &str = "VACUUM ANALYZE";
 
 #[tokio::test]
-async fn waiting_rows_are_not_walked_over() {
+async fn no_query_plan_scans_all_waiting_rows() {
     let namespace = Namespace::on_shared(Kind::Postgres).await.unwrap();
     let deadline = RealClock.instant() + Duration::from_secs(60);
     prepare(SecretString::from(namespace.url().to_owned()), deadline).await.unwrap();

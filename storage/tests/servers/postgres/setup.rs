@@ -19,7 +19,7 @@ async fn a_new_database_has_partitions_for_today_and_a_week() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn people_find_where_a_message_stands() {
+async fn the_status_view_shows_the_current_state_of_an_open_message() {
     let db = TestDatabase::migrated().await;
     let node = Node::start(&db.url, 1);
     node.accept(node.message("target")).await.unwrap();
@@ -38,7 +38,7 @@ async fn people_find_where_a_message_stands() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_address_or_login_is_told_apart() {
+async fn a_wrong_login_is_a_permanent_error_and_an_unreachable_server_is_not() {
     let db = TestDatabase::empty().await;
     let (server, name) = db.url.rsplit_once('/').unwrap();
     let missing = SecretString::from(format!("{server}/{name}_missing"));

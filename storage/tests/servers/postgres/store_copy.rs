@@ -223,7 +223,7 @@ async fn begin(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_copied_reads_and_goes_on_as_before() {
+async fn copied_messages_are_read_and_delivered_as_before() {
     let folder = tempfile::tempdir().unwrap();
     let db = TestDatabase::with_manual_clock().await;
     let clock = Arc::default();
@@ -369,7 +369,7 @@ async fn a_key_keeps_its_order_and_new_messages_join_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_held_waits_on_and_ended_transactions_are_known() {
+async fn a_copy_keeps_held_messages_and_ended_transactions() {
     let folder = tempfile::tempdir().unwrap();
     let db = TestDatabase::with_manual_clock().await;
     let clock = Arc::default();
@@ -452,7 +452,7 @@ async fn a_wrong_clock_of_the_database_changes_no_copied_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_is_cut_off_goes_on() {
+async fn an_interrupted_copy_resumes() {
     let folder = tempfile::tempdir().unwrap();
     let db = TestDatabase::empty().await;
     let clock = Arc::default();
@@ -547,7 +547,7 @@ async fn damaged_messages_are_left_out_and_named() {
 
 /// As one does that was started while the database was away, and so was not refused at its start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hub_does_nothing_beside_a_copy_that_is_not_finished() {
+async fn a_hub_accepts_no_message_until_the_copy_is_finished() {
     let db = TestDatabase::migrated().await;
     db.sql("INSERT INTO store_copy (cluster, node, entry) VALUES ('1', 1, 1)").await;
     let hub = Node::start(&db.url, 1);
@@ -563,7 +563,7 @@ async fn a_hub_does_nothing_beside_a_copy_that_is_not_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_belong_together_is_refused() {
+async fn a_copy_into_a_database_that_is_in_use_or_holds_other_data_is_refused() {
     let db = TestDatabase::migrated().await;
     let mine = Origin { cluster: 5, node: 1, entry: 40 };
     let node = Node::start(&db.url, 1);

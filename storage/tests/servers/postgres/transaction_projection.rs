@@ -42,7 +42,7 @@ fn one(number: i64, status: &str, version: i64) -> (i64, String, i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_shows_all_of_a_transaction() {
+async fn the_projection_has_every_field_of_a_transaction() {
     let db = TestDatabase::with_manual_clock().await;
     let now = ManualClock::default().now();
     projection(&db, 1)
@@ -60,7 +60,7 @@ async fn a_copy_shows_all_of_a_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_newer_stays() {
+async fn an_older_revision_does_not_replace_a_newer_row() {
     let db = TestDatabase::with_manual_clock().await;
     let now = ManualClock::default().now();
     let first = projection(&db, 1);
@@ -77,7 +77,7 @@ async fn what_is_newer_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_gone_is_removed_and_what_has_ended_stays_a_week() {
+async fn vanished_transactions_are_removed_and_ended_ones_stay_for_a_week() {
     let db = TestDatabase::with_manual_clock().await;
     let clock = ManualClock::default();
     let copies = projection(&db, 1);
@@ -94,7 +94,7 @@ async fn what_is_gone_is_removed_and_what_has_ended_stays_a_week() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_lost_is_found_out() {
+async fn a_projection_that_has_lost_rows_is_detected() {
     let db = TestDatabase::with_manual_clock().await;
     let now = ManualClock::default().now();
     let copies = projection(&db, 1);
@@ -116,7 +116,7 @@ async fn what_was_lost_is_found_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_removed_is_not_lost() {
+async fn rows_that_the_hub_removed_do_not_count_as_lost() {
     let db = TestDatabase::with_manual_clock().await;
     let copies = projection(&db, 1);
     copies.write(vec![open(1, 1)], 10, deadline()).await.unwrap();
@@ -126,7 +126,7 @@ async fn what_was_removed_is_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_are_written_at_once() {
+async fn a_thousand_transactions_are_projected_at_once() {
     let db = TestDatabase::with_manual_clock().await;
     let copies = projection(&db, 1);
     copies.write((1..=1_000).map(|number| open(number, 1)).collect(), 10, deadline()).await.unwrap();

@@ -52,7 +52,7 @@ async fn a_deleted_queue_is_made_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_with_other_arguments_is_said() {
+async fn a_queue_with_other_arguments_is_reported() {
     let broker = virtual_host().await;
     let mut settings = options(&broker);
     settings.prefix = "other".parse::<Prefix>().unwrap();
@@ -81,7 +81,7 @@ async fn a_queue_with_other_arguments_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_address_or_password_is_said() {
+async fn a_wrong_address_or_password_is_reported() {
     let broker = virtual_host().await;
     let connect = async |url: String| match Admin::connect(options(&url)).await {
         Ok(_) => panic!("connected to {url}"),
@@ -118,7 +118,7 @@ async fn connections_closed_by_the_broker_come_back_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_draining_node_takes_from_the_store_it_publishes() {
+async fn a_draining_node_publishes_the_messages_that_it_takes_from_the_store() {
     let database = database().await;
     let broker = virtual_host().await;
     let mut settings = options(&broker);
@@ -252,7 +252,7 @@ async fn a_broker_without_memory_pauses_publishing_but_no_delivery() {
 }
 
 #[test]
-fn secrets_are_not_shown() {
+fn the_debug_output_of_the_options_has_no_password() {
     let options = Options::new(SecretString::from("amqp://user:hidden@host".to_owned()), Prefix::default());
     assert!(!format!("{options:?}").contains("hidden"));
 }
@@ -261,7 +261,7 @@ mod exclusive {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn what_a_full_queue_refused_is_parked_though_the_connection_ends() {
+    async fn messages_that_a_full_queue_refused_are_parked_even_if_the_connection_ends() {
         let database = database().await;
         let broker = broker().await;
         let mut settings = options(broker.url());

@@ -32,7 +32,7 @@ pub(super) async fn claim_one(hub: &Hub, target: &str) -> hub_core::port::Claime
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_goes_through_the_broker_once() {
+async fn every_message_goes_through_the_broker_and_is_delivered_once() {
     let database = database().await;
     let broker = virtual_host().await;
     let mut hub = Hub::start(1, &database, options(&broker));
@@ -78,7 +78,7 @@ async fn settle_delivered(hub: &Hub, claims: Vec<Claim>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_letter_is_kept_until_its_last_message_has_ended() {
+async fn a_broker_entry_is_acknowledged_only_when_its_last_message_has_ended() {
     let database = database().await;
     let broker = virtual_host().await;
     let hub = Hub::start(1, &database, options(&broker));
@@ -122,7 +122,7 @@ async fn the_broker_holds_a_window_and_the_rest_follows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_finds_no_room_is_looked_for_once_it_is_written() {
+async fn a_message_without_room_in_the_queue_is_noted_as_parked_only_after_its_write() {
     let database = database().await;
     let broker = virtual_host().await;
     let mut settings = options(&broker);
@@ -144,7 +144,7 @@ async fn what_finds_no_room_is_looked_for_once_it_is_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_refuses_what_another_node_takes_for_room() {
+async fn a_full_queue_refuses_messages_from_a_node_that_believes_it_has_room() {
     let database = database().await;
     let broker = virtual_host().await;
     let mut settings = options(&broker);
@@ -198,7 +198,7 @@ async fn a_retry_comes_again_when_it_is_due_and_a_dead_letter_is_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_died_while_it_waited_is_shown_too() {
+async fn a_message_that_dies_while_it_waits_appears_in_the_dead_letter_queue() {
     let database = database().await;
     let broker = virtual_host().await;
     let hub = Hub::start(1, &database, options(&broker));
@@ -219,7 +219,7 @@ async fn what_died_while_it_waited_is_shown_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nobody_wants_goes_back_to_the_store_until_somebody_does() {
+async fn prefetched_messages_without_a_free_slot_are_parked_and_delivered_later() {
     let database = database().await;
     let broker = virtual_host().await;
     let mut settings = options(&broker);

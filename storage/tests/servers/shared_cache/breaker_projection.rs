@@ -146,7 +146,7 @@ impl Subscriber {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_move_is_told_once_whoever_leads() {
+async fn each_breaker_transition_is_published_once_across_leader_changes() {
     let place = Namespace::on_shared(Kind::Redis).await.unwrap();
     let mut cluster = Cluster::new(long_timeout_options(place.url()));
     let one = cluster.connected_node(2).await;
@@ -188,7 +188,7 @@ async fn each_move_is_told_once_whoever_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn junk_under_the_names_is_replaced() {
+async fn foreign_values_under_the_projections_keys_are_replaced() {
     let place = Namespace::on_shared(Kind::Redis).await.unwrap();
     let mut cluster = Cluster::new(long_timeout_options(place.url()));
     let copies = RedisBreakerProjection::new(&cluster.connected_node(1).await);
@@ -209,7 +209,7 @@ async fn junk_under_the_names_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_is_away_is_not_asked() {
+async fn the_projection_does_not_call_a_redis_that_is_down() {
     let server = Server::launch(Kind::Redis).await.unwrap();
     let mut cluster = Cluster::new(long_timeout_options(&server.url()));
     let node = cluster.connected_node(1).await;

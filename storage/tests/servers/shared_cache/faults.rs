@@ -23,7 +23,7 @@ async fn command(server: &Server, words: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_redis_forgets_and_nothing_else() {
+async fn an_emptied_redis_resets_the_limits_and_stays_in_use() {
     let server = server().await;
     let mut cluster = Cluster::new(long_timeout_options(&server.url()));
     let one = cluster.connected_node(2).await;
@@ -116,7 +116,7 @@ async fn requests_do_not_each_wait_for_a_frozen_redis() {
 
 /// Redis answers, but too late: the node continues without it, and uses it again when it is fast enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_sleeps_is_taken_back() {
+async fn a_slow_redis_is_used_again_once_it_answers_in_time() {
     let server = Server::launch_with(Kind::Redis, &["--enable-debug-command", "yes"]).await.unwrap();
     let mut options = long_timeout_options(&server.url());
     options.timeout = Duration::from_millis(300);
@@ -181,7 +181,7 @@ async fn restarts_under_load_fail_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_fault_is_told_with_its_cure() {
+async fn each_fault_of_redis_is_reported_with_its_remedy() {
     let server = server().await;
     let url = server.url();
     let without = url.replace(":message_hub@", "");
@@ -227,7 +227,7 @@ async fn run_probe(url: &str) -> Result<hub_storage::redis::Report, ClientError>
 
 /// A user that may count but not publish breaker transitions: new users may not use any channel.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_right_that_only_copies_need_is_missed() {
+async fn the_probe_finds_a_missing_permission_to_publish() {
     let server = server().await;
     let url = server.url().replace(":message_hub@", "counter:secret@");
     command(&server, &["ACL", "SETUSER", "counter", "on", ">secret", "~test:*", "+@all"]).await;
@@ -241,7 +241,7 @@ async fn a_right_that_only_copies_need_is_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sound_redis_is_looked_over() {
+async fn the_probe_reports_the_version_eviction_policy_and_clock_of_redis() {
     let server = server().await;
     let report = run_probe(&server.url()).await.unwrap();
     assert!(report.version.is_some_and(|version| version.starts_with(|first: char| first.is_ascii_digit())));
