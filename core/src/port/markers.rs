@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{ReadError, StoreError};
-use crate::control::{Formats, Marker, State};
+use crate::control::{Marker, State};
 use crate::id::MessageId;
 use crate::time::Timestamp;
 
@@ -57,9 +57,6 @@ pub trait MarkerStore: Send + Sync + 'static {
 /// Gives a store the control state.
 #[async_trait]
 pub trait ControlReader: Send + Sync + 'static {
-    /// The formats that the cluster writes, as far as this node knows.
-    fn formats(&self) -> Formats;
-
     /// The newest marker, as far as this node knows.
     fn marker(&self) -> Option<Marker>;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use hub_core::control::{Formats, Marker, State};
+use hub_core::control::{Marker, State};
 use hub_core::port::{ControlReader, ReadError, Replicator as _};
 use hub_node_workers::control_port::log_disk_check;
 use hub_node_workers::drainable_queue::DrainableQueue;
@@ -142,10 +142,6 @@ struct LinearizableState {
 
 #[async_trait]
 impl ControlReader for LinearizableState {
-    fn formats(&self) -> Formats {
-        self.state.borrow().formats
-    }
-
     fn marker(&self) -> Option<Marker> {
         self.state.borrow().database.marker
     }

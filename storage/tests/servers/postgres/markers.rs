@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use hub_core::control::{Formats, Marker, State};
+use hub_core::control::{Marker, State};
 use hub_core::id::SagaId;
 use hub_core::message::{Extras, NewMessage, SagaExtras};
 use hub_core::origin::{SagaOrigin, SagaPhase};
@@ -64,10 +64,6 @@ struct ExpectsMarker {
 
 #[async_trait]
 impl ControlReader for ExpectsMarker {
-    fn formats(&self) -> Formats {
-        Formats::NEWEST
-    }
-
     fn marker(&self) -> Option<Marker> {
         *self.known.lock()
     }
