@@ -1,0 +1,127 @@
+//! The command line of each of the two versions manages a service on a node of the other.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use hub_chaos_tests::cluster::{Cluster, RestEndpoint as _};
+use hub_chaos_tests::node::Node;
+use hub_chaos_tests::test_dir::TestDir;
+use hub_chaos_tests::{program, scenario, shim};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use crate::harness::finish;
+
+const MANIFEST: &str = "services: {stock: {url: 'http://127.0.0.1:1', retry: {max_retries: 3}}}";
+
+#[test]
+fn the_released_command_line_manages_a_service_on_this_version() -> anyhow::Result<()> {
+    scenario::run_concurrently("released-command-line", async |dir| {
+        let cluster = single_node(dir, &program::message_hub()?).await?;
+        manage(&CommandLine::new(dir, program::released()?)?, &cluster).await
+    })
+}
+
+#[test]
+fn this_command_line_manages_a_service_on_the_released_version() -> anyhow::Result<()> {
+    scenario::run_concurrently("released-node", async |dir| {
+        let cluster = single_node(dir, &program::released()?).await?;
+        manage(&CommandLine::new(dir, program::message_hub()?)?, &cluster).await
+    })
+}
+
+#[test]
+fn released_settings_survive_a_registration_once_they_are_set_again() -> anyhow::Result<()> {
+    scenario::run_concurrently("claimed-settings", async |dir| {
+        let mut cluster = single_node(dir, &program::released()?).await?;
+        let commands = ["apply -f hub.yaml", "services limit stock --max-concurrency 2"];
+        let old = CommandLine::new(dir, program::released()?)?;
+        for command in commands {
+            old.run(&cluster, command).await?;
+        }
+
+        let node = cluster.nodes.first_mut().context("a node")?;
+        node.stop().await?;
+        node.set_program(&program::message_hub()?);
+        node.start(&[]).await?;
+        cluster.ready().await?;
+        ensure!(finish(&cluster, 0).await? == 200, "the upgrade is not finished");
+
+        let new = CommandLine::new(dir, program::message_hub()?)?;
+        for command in commands {
+            new.run(&cluster, command).await?;
+        }
+        old.run(&cluster, "services register --file worker.json").await?;
+        old.expect(&cluster, &[("/delivery/max_concurrency", json!(2)), ("/retry/max_retries", json!(3))])
+            .await
+    })
+}
+
+/// Uses each command that changes settings, and checks what it keeps of the others.
+async fn manage(line: &CommandLine, cluster: &Cluster) -> anyhow::Result<()> {
+    line.run(cluster, "apply -f hub.yaml").await?;
+    ensure!(line.run(cluster, "apply -f hub.yaml").await? == json!([]), "the same file makes a difference");
+
+    line.run(cluster, "services register stock --ordering strict --rate 9 --health-tcp").await?;
+    line.run(cluster, "services limit stock --max-concurrency 2 --no-rate").await?;
+    let expected = [
+        ("/retry/max_retries", json!(3)),
+        ("/delivery/ordering", json!("strict")),
+        ("/health_check/kind", json!("tcp")),
+        ("/delivery/max_concurrency", json!(2)),
+        ("/delivery/rate_per_second", Value::Null),
+    ];
+    line.expect(cluster, &expected).await?;
+
+    let exported = line.run(cluster, "export").await?;
+    ensure!(exported["services"]["stock"]["retry"] == json!({"max_retries": 3}), "{exported}");
+
+    line.run(cluster, "services register stock --mode pull").await?;
+    line.expect(cluster, &[("/delivery/mode", json!("pull")), ("/retry/max_retries", json!(3))]).await
+}
+
+async fn single_node(dir: &TestDir, program: &Path) -> anyhow::Result<Cluster> {
+    let mut node = Node::new(1, &shim::compile(dir.path())?, dir.path(), &[])?;
+    node.set_program(program);
+    Cluster::from_nodes(vec![node]).await
+}
+
+/// One version's program, in a folder with a manifest and with the registration of a worker.
+struct CommandLine {
+    program: PathBuf,
+    home: PathBuf,
+}
+
+impl CommandLine {
+    fn new(dir: &TestDir, program: PathBuf) -> anyhow::Result<Self> {
+        fs::write(dir.path().join("hub.yaml"), MANIFEST)?;
+        fs::write(dir.path().join("worker.json"), json!({"name": "stock", "tags": ["blue"]}).to_string())?;
+        Ok(Self { program, home: dir.path().to_owned() })
+    }
+
+    /// Runs a command that must succeed, and returns what it printed.
+    async fn run(&self, cluster: &Cluster, words: &str) -> anyhow::Result<Value> {
+        let output = Command::new(&self.program)
+            .args(words.split(' '))
+            .args(["--output", "json"])
+            .current_dir(&self.home)
+            .env_clear()
+            .env("HOME", &self.home)
+            .env("MESSAGE_HUB_URL", cluster.nodes.first().context("a node")?.rest_url()?)
+            .env("MESSAGE_HUB_TOKEN", cluster.client.token())
+            .output()
+            .await?;
+
+        ensure!(output.status.success(), "{words}: {output:?}");
+        Ok(serde_json::from_slice(&output.stdout)?)
+    }
+
+    async fn expect(&self, cluster: &Cluster, settings: &[(&str, Value)]) -> anyhow::Result<()> {
+        let service = self.run(cluster, "services get stock").await?;
+        for (pointer, expected) in settings {
+            ensure!(service.pointer(pointer).unwrap_or(&Value::Null) == expected, "{pointer} in {service}");
+        }
+        Ok(())
+    }
+}
