@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hub_core::access::Principal;
-use hub_core::control::{self, Formats, State};
-use hub_core::error::{FieldError, code};
+use hub_core::control::{self, State};
+use hub_core::error::code;
 use hub_core::id::{MessageId, RequestId, ServiceName};
 use hub_core::message::NewMessage;
 use hub_core::port::{
@@ -303,38 +303,6 @@ impl Hub {
             self.with_deadline(deadline, barrier).await.unwrap_or(Err(ReadError::NoLeader))?;
         }
         Ok(self.view.current())
-    }
-
-    /// Whether the cluster writes these formats. Formats are never withdrawn, so this node asks the cluster only while it does
-    /// not know of them.
-    pub(crate) async fn writes_formats(
-        &self,
-        formats: Formats,
-        deadline: Instant,
-    ) -> Result<bool, ReadError> {
-        Ok(self.view.current().formats >= formats
-            || self.read_control(true, deadline).await?.formats >= formats)
-    }
-
-    /// Fails unless the cluster writes these formats, which the field at `pointer` needs.
-    pub(crate) async fn require_formats(
-        &self,
-        formats: Formats,
-        pointer: &str,
-        deadline: Instant,
-    ) -> Result<(), Problem> {
-        if self.writes_formats(formats, deadline).await? {
-            return Ok(());
-        }
-        Err(Problem::fields(vec![FieldError::invalid(pointer, formats.upgrade_required_message())]))
-    }
-
-    /// Fails unless the cluster writes these formats, which the call needs whatever its body.
-    pub(crate) async fn require_formats_for_call(&self, formats: Formats) -> Result<(), Problem> {
-        if self.writes_formats(formats, self.deadline()).await? {
-            return Ok(());
-        }
-        Err(Problem::new(code::INVALID_FIELDS, format!("this call {}", formats.upgrade_required_message())))
     }
 
     /// The target's registration: from the local view or, if missing there, from a fresh one.

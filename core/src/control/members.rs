@@ -167,7 +167,6 @@ mod tests {
         registration.delivery.max_concurrency = 201;
         let register = Command::Register(Box::new(registration));
 
-        assert_eq!(machine.state().default_max_concurrency(Some(5_000)), 200);
         assert!(matches!(apply_checked(&mut machine, register.clone()), Reply::Refused(_)));
 
         apply_checked(&mut machine, Command::FinishUpgrade(Formats::V0_5));

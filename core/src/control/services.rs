@@ -63,8 +63,11 @@ impl State {
     /// keeps its default, which its services may rely on.
     #[must_use]
     pub fn default_max_concurrency(&self, configured: Option<u16>) -> u16 {
-        let at_founding = DeliverySettings::highest_concurrency(self.founded_with.unwrap_or_default());
-        configured.unwrap_or(at_founding).min(DeliverySettings::highest_concurrency(self.formats))
+        let at_founding = match self.founded_with {
+            Some(formats) if formats >= Formats::V0_5 => DeliverySettings::MAX_CONCURRENCY,
+            _ => DeliverySettings::MAX_CONCURRENCY_V0_4,
+        };
+        configured.unwrap_or(at_founding)
     }
 
     /// The service as this update would leave it at `now`. Changes nothing.

@@ -9,7 +9,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::{Health, HealthCheck, OwnedSettings};
 use crate::breaker;
-use crate::control::{Formats, Registration};
+use crate::control::Registration;
 use crate::delivery::RetryPolicy;
 use crate::id::{InstanceId, ServiceName};
 use crate::limit::Rate;
@@ -143,12 +143,6 @@ impl DeliverySettings {
     /// The highest valid `rate_per_second`.
     pub const MAX_PER_SECOND: u32 = 100_000;
 
-    /// The highest `max_concurrency` that these formats allow.
-    #[must_use]
-    pub fn highest_concurrency(formats: Formats) -> u16 {
-        if formats >= Formats::V0_5 { Self::MAX_CONCURRENCY } else { Self::MAX_CONCURRENCY_V0_4 }
-    }
-
     /// How deliveries are spread over time, if their rate is limited: at most a tenth of a second's worth at once.
     #[must_use]
     pub fn rate(&self) -> Option<Rate> {
@@ -231,7 +225,7 @@ pub struct Service {
     /// Tags to filter services by.
     pub tags: Vec<Arc<str>>,
     /// Who has set the settings above, which follow from this. `None` for a topic, and for a service whose
-    /// settings have not changed since the cluster writes [`Formats::V0_6`].
+    /// settings have not changed since the upgrade to 0.6.
     #[serde(default)]
     pub owners: Option<Arc<OwnedSettings>>,
     /// Names the manifest that manages it.
