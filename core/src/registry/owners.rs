@@ -14,8 +14,8 @@ use super::{Service, default_settings};
 /// The settings of a service, by who has set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedSettings {
-    /// What each owner has set. No entry is empty.
-    pub by_owner: BTreeMap<SettingOwner, ServiceSettings>,
+    /// What each owner has set. No entry is empty. Boxed, because a map reserves room for eleven.
+    pub by_owner: BTreeMap<SettingOwner, Box<ServiceSettings>>,
     /// What was set before the cluster recorded owners. Every owner may change and reset it.
     pub unowned: ServiceSettings,
     /// The defaults that depend on the cluster, as they were at the last change of a setting.
@@ -63,12 +63,12 @@ impl OwnedSettings {
 
         let mut own = self.by_owner.remove(&owner).unwrap_or_default();
         patch.apply_to(&mut own);
-        self.store(owner, own);
+        self.store(owner, *own);
     }
 
     fn store(&mut self, owner: SettingOwner, settings: ServiceSettings) {
         if settings != ServiceSettings::default() {
-            self.by_owner.insert(owner, settings);
+            self.by_owner.insert(owner, Box::new(settings));
         }
     }
 
@@ -91,7 +91,7 @@ impl OwnedSettings {
 
     /// The values of `owner` that do not apply, each with the owner who overrides it.
     pub fn overridden(&self, owner: SettingOwner) -> impl Iterator<Item = (Setting, SettingOwner)> {
-        let own = self.by_owner.get(&owner).into_iter().flat_map(ServiceSettings::named);
+        let own = self.by_owner.get(&owner).into_iter().flat_map(|settings| settings.named());
         own.filter_map(move |setting| {
             let by = self.source(setting).or_else(|| self.source(Setting::Mode))?.0?;
             (by != owner).then_some((setting, by))
@@ -116,7 +116,7 @@ impl OwnedSettings {
 
     /// Whose value of the setting applies, and their values. `None` if the default applies.
     fn source(&self, setting: Setting) -> Option<(Option<SettingOwner>, &ServiceSettings)> {
-        let owned = self.by_owner.iter().rev().map(|(owner, settings)| (Some(*owner), settings));
+        let owned = self.by_owner.iter().rev().map(|(owner, settings)| (Some(*owner), &**settings));
         let (owner, settings) = owned.chain([(None, &self.unowned)]).find(|(_, one)| one.has(setting))?;
 
         // Whoever overrides the mode with `pull` could not remove the settings that only `push` allows.

@@ -273,7 +273,7 @@ impl From<&OwnedSettings> for OwnedSettingsV1 {
         Self {
             by_owner: by_owner
                 .iter()
-                .map(|(owner, settings)| (owner.as_str().into(), settings.into()))
+                .map(|(owner, settings)| (owner.as_str().into(), settings.as_ref().into()))
                 .collect(),
             unowned: unowned.into(),
             defaults: defaults.into(),
@@ -285,8 +285,10 @@ impl TryFrom<OwnedSettingsV1> for OwnedSettings {
     type Error = CodecError;
 
     fn try_from(stored: OwnedSettingsV1) -> Result<Self, CodecError> {
-        let by_owner =
-            stored.by_owner.into_iter().map(|(owner, settings)| Ok((parse(owner)?, settings.try_into()?)));
+        let by_owner = stored
+            .by_owner
+            .into_iter()
+            .map(|(owner, settings)| Ok((parse(owner)?, Box::new(settings.try_into()?))));
 
         Ok(Self {
             by_owner: by_owner.collect::<Result<_, CodecError>>()?,
