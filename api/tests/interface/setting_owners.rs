@@ -61,6 +61,18 @@ async fn a_registration_is_warned_only_of_a_different_value_that_is_overridden()
 }
 
 #[tokio::test]
+async fn only_its_owner_is_warned_of_a_setting_without_effect() {
+    let harness = with_stock(json!({"delivery": {"mode": "pull"}})).await;
+
+    let patched = patch(&harness, json!({"delivery": {"max_concurrency": 2}})).await.expect(200).json();
+    assert!(patched["warnings"].to_string().contains("has no effect in the mode `pull`"), "{patched}");
+
+    let restarted =
+        register(&harness, json!({"name": "stock", "delivery": {"mode": "pull"}})).await.expect(200);
+    assert_eq!(restarted.json().get("warnings"), None);
+}
+
+#[tokio::test]
 async fn null_gives_a_setting_or_a_whole_section_back() {
     let harness = with_stock(json!({"retry": {"max_retries": 7}})).await;
     let before = harness.read(STOCK).await;

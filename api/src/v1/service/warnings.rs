@@ -3,13 +3,20 @@
 use hub_core::concurrency::Shares;
 use hub_core::control::ServiceUpdate;
 use hub_core::registry::{DeliverySettings, Service};
+use hub_types::service_settings::Setting;
 
 use crate::hub::Hub;
 
 /// One sentence for each, about the service as the update has left it.
 pub(super) fn warnings(hub: &Hub, service: &Service, update: &ServiceUpdate) -> Vec<String> {
     let mut warnings = overridden(service, update);
-    warnings.extend(ineffective(hub, service));
+
+    // A worker would log at every start what only somebody else can correct.
+    let owners = service.owners.iter().flat_map(|owned| owned.owners());
+    let of_others: Vec<_> =
+        owners.filter(|(_, owner)| *owner != update.owner).map(|(setting, _)| setting).collect();
+    let own = ineffective(hub, service).into_iter().filter(|(setting, _)| !of_others.contains(setting));
+    warnings.extend(own.map(|(setting, problem)| format!("`{setting}` {problem}")));
     warnings
 }
 
@@ -28,17 +35,18 @@ fn overridden(service: &Service, update: &ServiceUpdate) -> Vec<String> {
 }
 
 /// A default is never the cause: clients send defaults back as they have read them.
-fn ineffective(hub: &Hub, service: &Service) -> Vec<String> {
+fn ineffective(hub: &Hub, service: &Service) -> Vec<(Setting, String)> {
     let Service { delivery, retry, .. } = service;
     let has_own_ceiling = delivery.max_concurrency != hub.default_max_concurrency();
 
     if service.is_pushed() {
         let most = Shares::max_per_service(hub.options.get().delivery_slots.into());
         let warning = (has_own_ceiling && u64::from(delivery.max_concurrency) > most).then(|| {
-            format!(
-                "`delivery.max_concurrency` cannot be reached: this node gives one service at most {most} delivery slots. \
-                 Allow it more open files, or raise its `delivery.slots`"
-            )
+            let problem = format!(
+                "cannot be reached: this node gives one service at most {most} delivery slots. Allow it more open \
+                 files, or raise its `delivery.slots`"
+            );
+            (Setting::MaxConcurrency, problem)
         });
         return Vec::from_iter(warning);
     }
@@ -47,21 +55,21 @@ fn ineffective(hub: &Hub, service: &Service) -> Vec<String> {
     let no_calls = "the hub does not call the service";
     let no_status = "a nack says whether its message is retried";
     let push_only = [
-        ("delivery.max_concurrency", has_own_ceiling, "each consumer decides how many messages it receives"),
+        (Setting::MaxConcurrency, has_own_ceiling, "each consumer decides how many messages it receives"),
         (
-            "delivery.timeout_ms",
+            Setting::Timeout,
             delivery.timeout_ms != defaults.timeout_ms,
             "each consumer chooses its `lease_seconds`",
         ),
-        ("delivery.path", delivery.path != defaults.path, no_calls),
-        ("delivery.headers", !delivery.headers.is_empty(), no_calls),
-        ("delivery.idempotency_key", delivery.idempotency_key != defaults.idempotency_key, no_calls),
-        ("retry.retry_on", !retry.retry_on.is_empty(), no_status),
-        ("retry.never_on", !retry.never_on.is_empty(), no_status),
+        (Setting::Path, delivery.path != defaults.path, no_calls),
+        (Setting::Headers, !delivery.headers.is_empty(), no_calls),
+        (Setting::IdempotencyKey, delivery.idempotency_key != defaults.idempotency_key, no_calls),
+        (Setting::RetryOn, !retry.retry_on.is_empty(), no_status),
+        (Setting::NeverOn, !retry.never_on.is_empty(), no_status),
     ];
     push_only
         .into_iter()
         .filter(|(_, is_set, _)| *is_set)
-        .map(|(setting, _, why)| format!("`{setting}` has no effect in the mode `pull`: {why}"))
+        .map(|(setting, _, why)| (setting, format!("has no effect in the mode `pull`: {why}")))
         .collect()
 }
