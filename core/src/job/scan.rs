@@ -96,7 +96,7 @@ pub async fn scan(
     let next = page
         .next
         .map(|cursor| JobCursor { after: Some(cursor.0), ..place })
-        .or(next_list.map(JobList::start));
+        .or_else(|| next_list.map(JobList::start));
     Ok(ScanPage::new(page, |record| Exclusion::find(spec, record, spec.started_at), next))
 }
 
