@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use hub_types::enums::{DeliveryMode, SettingOwner};
-use hub_types::service_settings::{ServiceSettings, Setting, SettingsPatch};
+use hub_types::enums::{DeliveryMode, HealthCheckKind, SettingOwner};
+use hub_types::service_settings::{HealthCheckInput, ServiceSettings, Setting, SettingsPatch};
 use serde::{Deserialize, Serialize};
 
 use super::{Service, default_settings};
@@ -41,6 +41,8 @@ impl OwnedSettings {
         let unowned = std::mem::take(&mut self.unowned);
 
         if owner == SettingOwner::Registration {
+            imply_http_check(&mut given);
+
             // Their defaults would skip or strand the messages that wait, so leaving them out resets nothing.
             let kept = [Setting::Ordering].into_iter().chain((!has_instances).then_some(Setting::Mode));
             for setting in kept {
@@ -80,6 +82,13 @@ impl OwnedSettings {
             if let Some((_, source)) = self.source(setting) {
                 applied.copy(setting, source);
             }
+        }
+
+        // A manifest that only tunes the check must not override the kind that the service has registered.
+        if self.by_owner.get(&SettingOwner::Manifest).is_some_and(|manifest| names_check(manifest))
+            && !is_pull(&applied)
+        {
+            imply_http_check(&mut applied);
         }
         applied
     }
@@ -128,6 +137,17 @@ impl OwnedSettings {
 
 fn is_pull(settings: &ServiceSettings) -> bool {
     settings.delivery.mode == Some(DeliveryMode::Pull)
+}
+
+fn names_check(settings: &ServiceSettings) -> bool {
+    settings.health_check != HealthCheckInput::default()
+}
+
+/// Whoever describes a health check wants one.
+fn imply_http_check(settings: &mut ServiceSettings) {
+    if names_check(settings) {
+        settings.health_check.kind.get_or_insert(HealthCheckKind::Http);
+    }
 }
 
 /// Whether a service in the mode `pull` cannot have the setting.

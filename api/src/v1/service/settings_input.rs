@@ -108,9 +108,8 @@ fn health_check(reader: &mut Reader<'_, '_, '_>, base: Option<&HealthCheckInput>
         })
     });
 
-    HealthCheckInput {
-        // Whoever registers a check wants one, but a patch changes only what it names.
-        kind: kind.or_else(|| base.is_none().then_some(HealthCheckKind::Http)),
+    let mut input = HealthCheckInput {
+        kind,
         interval_s: reader.number("interval_s", 1, 3_600),
         path: reader.string("path"),
         timeout_s: reader.number("timeout_s", 1, 60),
@@ -118,7 +117,13 @@ fn health_check(reader: &mut Reader<'_, '_, '_>, base: Option<&HealthCheckInput>
         unhealthy: reader.number("unhealthy", 1, 100),
         deregister_after_s: reader.number("deregister_after_s", 1, 2_592_000),
         headers: headers(reader, base.map(|base| &base.headers)),
+    };
+
+    // `{}` asks for a check with the defaults, and would otherwise look like no check at all.
+    if base.is_none() && input == HealthCheckInput::default() {
+        input.kind = Some(HealthCheckKind::Http);
     }
+    input
 }
 
 /// With a `base`, the given headers are added to those, and `null` removes one.

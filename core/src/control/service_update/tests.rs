@@ -194,6 +194,16 @@ fn a_manifest_can_switch_a_service_with_a_registered_health_check_to_pull() {
 }
 
 #[test]
+fn a_manifest_without_a_kind_of_check_means_http_unless_the_service_registers_another() {
+    let mut machine = upgraded();
+    let alone = accept(&mut machine, replace(Manifest, json!({"health_check": {"interval_s": 30}})));
+    assert_eq!(alone.health_check.kind, CheckKind::Http);
+
+    let both = accept(&mut machine, replace(Worker, json!({"health_check": {"kind": "ttl"}})));
+    assert_eq!((both.health_check.kind, both.health_check.interval_s), (CheckKind::Ttl, 30));
+}
+
+#[test]
 fn a_manifest_with_an_address_switches_a_pull_service_to_push() {
     let mut machine = upgraded();
     accept(&mut machine, replace(Worker, json!({"delivery": {"mode": "pull"}})));
